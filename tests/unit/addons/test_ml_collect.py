@@ -12,11 +12,17 @@ from mlflow_programs import RUN, MemoryS3
 from mlops_infra.addons.ml import collect
 from mlops_infra.addons.ml.collect_view import collected_shape, collected_text, garbage_text
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
-from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
+from mlops_infra.addons.ml.programs.server.unused import (
+    experiment_folders,
+    unused_code,
+    unused_environments,
+    unused_versions,
+)
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS
 from mlops_infra.pod.common.job import ID, SCHEDULE
+from mlops_infra.pod.common.store_needs import Need
 from mlops_infra.pod.serving.switching import STORED
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
 
@@ -80,6 +86,16 @@ def test_only_old_archives_of_no_endpoint_go(s3, bucket):
     s3.times[f"top/{FOLDER}/versions/young.tar.gz"] = NOW
     found = unused_versions(bucket, FOLDER, ["1/versions/served.tar.gz"], NOW)
     assert [item.path for item in found] == [f"{FOLDER}/versions/unused.tar.gz"]
+
+
+def test_the_timer_deletes_unused_environments_unless_a_release_is_under_way(s3, bucket):
+    s3.objects |= {f"top/{FOLDER}/versions/{name}.tar.gz": b"" for name in ("env-kept", "env-unused", "code")}
+    served = Need("endpoint", "apps", "shop", archives=("1/versions/env-kept.tar.gz",))
+    release = Need("run", "apps", "a1", archives=("1/versions/a1.tar.gz",))
+    assert [item.path for item in unused_environments(bucket, [served], NOW)] == [
+        f"{FOLDER}/versions/env-unused.tar.gz"
+    ]
+    assert not unused_environments(bucket, [served, release], NOW)
 
 
 def template(name):

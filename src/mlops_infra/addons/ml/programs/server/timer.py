@@ -1,4 +1,4 @@
-"""One time of the masters' timer that collects packs."""
+"""One time of the masters' timer that collects packs, and the environments of served versions."""
 
 import os
 import sys
@@ -9,6 +9,7 @@ from mlops_infra.addons.ml.programs.server.freeing import FAILURES, FreeingBucke
 from mlops_infra.addons.ml.programs.server.room import Room
 from mlops_infra.addons.ml.programs.server.run_files import Workspace
 from mlops_infra.addons.ml.programs.server.sizes import UnknownError, stored_sizes
+from mlops_infra.addons.ml.programs.server.unused import unused_environments
 from mlops_infra.addons.ml.programs.server.unused_packs import collect_packs
 from mlops_infra.pod.common.store_needs import Need
 from mlops_infra.pod.common.text import size_text, time_text
@@ -34,9 +35,12 @@ def collect_if_due(needs: Sequence[Need], *, is_forced: bool) -> str:
         if not is_forced and now - last < (_PAUSE_IF_SHORT if short else _PAUSE):
             return f"The last collection was on {time_text(last)}."
         sizes.set_fact(_LAST, 0)
+        # First, while the needs are only seconds old.
+        environments = unused_environments(bucket, needs, now)
+        bucket.delete([item.path for item in environments])
         in_use = {run for need in needs for run in need.runs}
         workspaces = [Workspace(bucket, root, in_use, now - _AGE_OF_NEEDS) for root in roots.values()]
-        freed = collect_packs(workspaces, short, now, locked)
+        freed = collect_packs(workspaces, short, now, locked) + sum(item.size for item in environments)
         sizes.set_fact(_LAST, now)
     except (*FAILURES, UnknownError) as error:
         sys.exit(str(error))

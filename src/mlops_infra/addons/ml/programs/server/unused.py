@@ -1,10 +1,11 @@
 """Finds the code that no run refers to, and the served versions that no endpoint refers to."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.protected import location_of
+from mlops_infra.pod.common.store_needs import Need
 from mlops_infra.pod.snapshots.snapshot import LIST_SUFFIX, FormatError, Snapshot
 
 SPARED_SECONDS = 86400
@@ -45,6 +46,15 @@ def unused_versions(bucket: Bucket, folder: str, served: Iterable[str], now: flo
     named = _without_workspaces(served)
     archives = (item for item in bucket.files(f"{folder}/versions") if _VERSION.fullmatch(item.path.rpartition("/")[2]))
     return [item for item in archives if _is_old(item, now) and location_of(item.path).rest not in named]
+
+
+def unused_environments(bucket: Bucket, needs: Sequence[Need], now: float) -> list[Object]:
+    """Returns the shared archives of packages that no kept version has. Raises if a read fails."""
+    if any(need.kind == "run" and need.archives for need in needs):
+        return []  # A release under way may have chosen any of them.
+    served = [path for need in needs for path in need.archives]
+    unused = (item for folder in experiment_folders(bucket) for item in unused_versions(bucket, folder, served, now))
+    return [item for item in unused if "/versions/env-" in item.path]
 
 
 def _is_old(item: Object, now: float) -> bool:
