@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from itertools import islice
 from pathlib import Path
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -46,8 +47,40 @@ def timetable_of(
 
 def next_time(cron: str, time_zone: str) -> str:
     """Returns it in ISO 8601, with the offset of its zone; nothing if there is none. Raises CronSimError."""
-    upcoming = next(CronSim(cron, datetime.now(UTC if time_zone == "UTC" else ZoneInfo(time_zone))), None)
-    return upcoming.isoformat() if upcoming else ""
+    times = islice(CronSim(cron, _now_in(time_zone)), 100)
+    return next((upcoming.isoformat() for upcoming in times if not _is_moved(cron, upcoming)), "")
+
+
+def summer_time_warning(timetable: Timetable) -> str:
+    """Says when, within a year, the start of summer time removes a time that the schedule names; or nothing."""
+    if timetable.cron.split()[1] == "*":
+        return ""
+    now = _now_in(timetable.time_zone)
+    for day in (now + timedelta(days=number) for number in range(366)):
+        # Two days, because a time in the removed hour still has the earlier offset.
+        end = day + timedelta(days=2)
+        if day.utcoffset() == end.utcoffset():
+            continue
+        for on_clock in CronSim(timetable.cron, day.replace(tzinfo=None)):
+            planned = on_clock.replace(tzinfo=now.tzinfo)
+            if planned > end:
+                break
+            if planned.astimezone(UTC).astimezone(now.tzinfo).time() != planned.time():
+                return (
+                    f"warning: no run starts on {planned:%Y-%m-%d at %H:%M}, because the clocks of "
+                    f"{timetable.time_zone} skip that time. Choose another hour, or --time-zone UTC."
+                )
+    return ""
+
+
+def _now_in(time_zone: str) -> datetime:
+    return datetime.now(UTC if time_zone == "UTC" else ZoneInfo(time_zone))
+
+
+def _is_moved(cron: str, upcoming: datetime) -> bool:
+    """Whether CronSim has moved this time out of the hour that summer time removes. Kubernetes leaves it out."""
+    on_clock = upcoming.replace(tzinfo=None)
+    return next(CronSim(cron, on_clock - timedelta(seconds=1)), None) != on_clock
 
 
 def _is_zone(name: str) -> bool:

@@ -35,8 +35,24 @@ def note_sent_files() -> None:
     SENT_FILES.write_bytes(b"\0".join(os.fsencode(path.relative_to(CODE)) for path in CODE.rglob("*")))
 
 
+def _resolve(client: StoredClient, preferred: list[str]) -> str:
+    return environment.resolve(Needs(packages=client.packages, preferred=preferred), Path("/"))
+
+
+def _stored_lock(client: StoredClient, tracking: Tracking) -> str:
+    """Returns the versions of all of the client's packages. The first pod resolves them, and stores them beside it."""
+    archive = Path(client.path)
+    lock = archive.with_name(f"{archive.stem}-python3.{sys.version_info.minor}.lock")
+    if lock.name in tracking.entries(str(lock.parent)):
+        return tracking.download(str(lock)).decode()
+    versions = _resolve(client, client.preferred)
+    tracking.upload(str(lock), versions.encode())
+    return versions
+
+
 def install_client(client: StoredClient, tracking: Tracking, say: Callable[[str], None]) -> None:
     """Provides the command, and the Python API behind the project's own packages. Raises RunError."""
+    versions = _stored_lock(client, tracking)
 
     def install(prefix: Path) -> None:
         say("installing `mlops` beside the project's packages")
@@ -44,13 +60,14 @@ def install_client(client: StoredClient, tracking: Tracking, say: Callable[[str]
         if hashlib.sha256(archive).hexdigest() != Path(client.path).stem:
             raise RunError("The stored `mlops` is not the one that was sent.", "Start the run again.")
         environment.uv("venv", "--no-project", "--no-config", prefix, folder=WORK)
-        locked = environment.resolve(Needs(packages=client.packages, preferred=client.preferred), Path("/"))
+        # So a version that the index has lost is replaced, and the stored file cannot add a package.
+        locked = _resolve(client, versions.splitlines())
         environment.install(locked, prefix, Path("/"), ["--compile-bytecode"])
         with zipfile.ZipFile(io.BytesIO(archive)) as files:
             files.extractall(library := environment.library_of(prefix))
         compileall.compile_dir(library / "mlops_infra", quiet=2)
 
-    own = cache.environment_for(f"mlops {sys.version} {Path(client.path).stem}", install, cache.CACHE, say)
+    own = cache.environment_for(f"mlops {sys.version} {Path(client.path).stem} {versions}", install, cache.CACHE, say)
     (command := CONTROL / "bin/mlops").parent.mkdir(exist_ok=True)
     command.write_text(f'#!/bin/sh\nexec {shlex.quote(f"{own}/bin/python")} -I -m mlops_infra.client "$@"\n', "utf-8")
     command.chmod(0o755)
