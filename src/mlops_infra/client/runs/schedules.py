@@ -1,4 +1,4 @@
-"""The schedules that exist: their state, an extra run, a pause, and their end."""
+"""The schedules that exist: their state, an extra run, a pause, their renewal, and their end."""
 
 from __future__ import annotations
 
@@ -7,20 +7,34 @@ import re
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from zoneinfo import ZoneInfoNotFoundError
 
 from cronsim import CronSimError
 
-from mlops_infra.client.base.session import Session
+from mlops_infra.client.base.failures import explaining
+from mlops_infra.client.base.session import ExistsError, Session
+from mlops_infra.client.runs.inside import ClientArchive
+from mlops_infra.client.runs.resuming import without_default_limit
 from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
 from mlops_infra.client.runs.timetable import next_time
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.pod.common.contract import ORDER, Result, job_name_of
 from mlops_infra.pod.common.job import SCHEDULE, exit_code_of
+from mlops_infra.pod.common.programs_release import is_schedule_outdated
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import stop_jobs
-from mlops_infra.pod.jobs.schedule import BY_HAND, STARTS, age_order, cron_job_name, drop_waiting_starters, run_id_of
+from mlops_infra.pod.jobs.schedule import (
+    BY_HAND,
+    STARTS,
+    age_order,
+    cron_job_name,
+    drop_waiting_starters,
+    job_template,
+    order_in,
+    run_id_of,
+)
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,40}[a-z0-9])?")
 _LONGEST_START = 300
@@ -50,6 +64,8 @@ class Schedule:
     next: str
     last: Time | None
     present: Time | None
+    is_outdated: bool = False
+    """Whether it runs the programs of an older release."""
 
 
 def check_name(name: str) -> None:
@@ -139,6 +155,39 @@ def extra_starter(cron_job: Json) -> Json:
     return {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": template["spec"]}
 
 
+@explaining()
+def renew_schedule(session: Session, name: str) -> None:
+    """Gives its later runs this release's programs and `mlops`. Its id stays, and so its packages and secrets."""
+    schedule_named(session, name)
+    cron_job = _cron_job(session, name)
+    if not cron_job or not is_schedule_outdated(cron_job):
+        return
+    order = order_in(cron_job)
+    recipe = without_default_limit(order.recipe)
+    settings = session.settings
+    store_programs(session)
+    if recipe.client:
+        archive = ClientArchive.of_this_release()
+        client = archive.description(order.identity.experiment_id, recipe.client.mlflow_url)
+        archive.store(session.tracking, client.path)
+        recipe = replace(recipe, client=client)
+    order = replace(
+        order, recipe=recipe, has_node_keeper=settings.has_node_keeper, keeps_folders=settings.keeps_folders
+    )
+    step = {"op": "replace", "path": "/spec/jobTemplate", "value": job_template(order, settings)}
+    session.api("PATCH", f"cronjobs/{cron_job_name(name)}", [unchanged_since(cron_job), step])
+
+
+def store_programs(session: Session) -> None:
+    with suppress(ExistsError):
+        session.api("POST", "configmaps", objects.programs())
+
+
+def unchanged_since(resource: Json) -> Json:
+    """Returns the step of a JSON patch that fails if somebody has changed the object's `spec` since it was read."""
+    return {"op": "test", "path": "/metadata/generation", "value": resource["metadata"].get("generation")}
+
+
 def remove_schedule(session: Session, name: str) -> list[Run]:
     """Removes a schedule with its secrets. Returns the runs that this has stopped."""
     set_paused(session, name, is_paused=True)
@@ -176,6 +225,7 @@ def _schedule(cron_job: Json, all_starters: Sequence[Json]) -> Schedule:
         next=upcoming,
         last=next((ended for ended in reversed(times) if ended.state != "running"), None),
         present=next((running for running in times if running.state == "running"), None),
+        is_outdated=is_schedule_outdated(cron_job),
     )
 
 

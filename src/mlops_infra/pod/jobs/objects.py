@@ -17,6 +17,7 @@ from mlops_infra.pod.common.contract import ABOUT, Gpus, Inside, Order, Recipe, 
 from mlops_infra.pod.common.environment import CONTROL, DRIVER
 from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG
 from mlops_infra.pod.common.program import shell_script
+from mlops_infra.pod.common.programs_release import PROGRAMS, RELEASE
 from mlops_infra.pod.common.shipping import Programs
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.web import Json
@@ -143,7 +144,7 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
             _programs().volume(programs()["metadata"]["name"]),
         ],
     }
-    return {"metadata": {"labels": dict(labels), "annotations": {}}, "spec": spec}
+    return {"metadata": {"labels": {**labels, PROGRAMS: RELEASE}, "annotations": {}}, "spec": spec}
 
 
 def job(order: Order, settings: Settings, labels: Mapping[str, str] | None = None) -> Json:

@@ -52,7 +52,8 @@ def drop_waiting_starters(api: Callable[..., Any], name: str) -> None:
             api("DELETE", f"jobs/{job['metadata']['name']}", propagationPolicy="Background")
 
 
-def cron_job(order: Order, settings: Settings) -> Json:
+def job_template(order: Order, settings: Settings) -> Json:
+    """Returns the template of a schedule's starters."""
     recipe, timetable = order.recipe, order.recipe.timetable
     assert timetable
     fields = {"NAMESPACE": "metadata.namespace", "JOB": "metadata.labels['batch.kubernetes.io/job-name']"}
@@ -63,13 +64,20 @@ def cron_job(order: Order, settings: Settings) -> Json:
     objects.add_order(template, order)
     template["spec"] |= {"restartPolicy": "Never", "serviceAccountName": LAUNCH_ACCOUNT}
     limits = {"backoffLimit": objects.RETRIES, "activeDeadlineSeconds": timetable.deadline + _SPARE_SECONDS}
+    return {"metadata": {"labels": labels}, "spec": {**limits, "template": template}}
+
+
+def cron_job(order: Order, settings: Settings) -> Json:
+    recipe = order.recipe
+    timetable = recipe.timetable
+    assert timetable
     spec = {
         "schedule": timetable.cron,
         "timeZone": timetable.time_zone,
         "concurrencyPolicy": "Forbid",
         "successfulJobsHistoryLimit": 1,
         "failedJobsHistoryLimit": 1,
-        "jobTemplate": {"metadata": {"labels": labels}, "spec": {**limits, "template": template}},
+        "jobTemplate": job_template(order, settings),
     }
     return objects.manifest("CronJob", cron_job_name(recipe.name), {SCHEDULE: recipe.name}, spec=spec)
 
