@@ -42,6 +42,7 @@ from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, not
 from mlops_infra.pod.install.installation import Installation, Installed
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.schedule import set_up_schedule
+from mlops_infra.pod.jobs.stored_weights import StoredWeights
 from mlops_infra.pod.jobs.sweep import RunningSweep
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
@@ -147,6 +148,9 @@ class Agent:
         return self.supervise(keeping, self.start_script(first_address, is_new="logs" not in stored))
 
     def release(self, rollout: Rollout, keeping: Keeping, files: str) -> None:
+        deployment = rollout.serving["deployments"]["metadata"]["name"]
+        if copies := StoredWeights.of_release(self.recipe.weights, deployment, self.job, self.log.say):
+            self.waiting.when_possible(lambda: copies.prepare_copy(self.tracking))
         if weights := self.recipe.weights:
             self.waiting.when_possible(lambda: copy_weights(weights, self.log.say, self.job.stopping))
         if self.recipe.resumes:
@@ -156,6 +160,8 @@ class Agent:
         urls = [url for url in self.recipe.data.values() if not weights or url != weights.url]
         data = self.waiting.when_possible(lambda: digest_of_data(urls, os.environ))
         release.roll_out(self.installed or Installed({}), files + data, is_model=bool(self.recipe.model))
+        if copies:
+            copies.delete_displaced(deployment)
 
     def fetch(self, keeping: Keeping) -> tuple[dict[str, str], dict[str, Json], bool]:
         """Unpacks the code. Returns the run's tags, the top of its artifacts, and whether files wait on a node."""

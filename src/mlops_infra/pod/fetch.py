@@ -36,7 +36,7 @@ def main(path: str, cache_size: str, *more: str) -> None:
     except RunError as error:
         sys.exit(f"mlops: {error.problem} {error.remedy}")
     if urls:
-        sets = DataSets(int(cache_size), say, Event())
+        sets = DataSets(int(cache_size), say, Event(), is_for_replica=True)
         try:
             sets.provide_all(urls, view := cache.hold_view(os.environ["POD"]))
         except RunError as error:
