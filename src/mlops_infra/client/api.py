@@ -27,7 +27,7 @@ from mlops_infra.client.runs.saved_files import Listing, list_files
 from mlops_infra.client.runs.schedules import Schedule
 from mlops_infra.client.runs.submit import Submission, check_request, trials_of
 from mlops_infra.client.runs.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
-from mlops_infra.client.runs.timetable import timetable_of
+from mlops_infra.client.runs.timetable import summer_time_warning, timetable_of
 from mlops_infra.client.serving import endpoints
 from mlops_infra.client.serving.endpoint_keys import Caller, Keys
 from mlops_infra.client.serving.endpoints import Endpoint
@@ -395,6 +395,8 @@ class Client:
         schedules.check_name(options.name)
         options = with_defaults(options, "run", self._folder, self._say)
         timetable = timetable_of(every, time_zone, deadline, options.limits().get("seconds", 0), keep_last)
+        if warning := summer_time_warning(timetable):
+            self._say(warning)
         if options.name in (endpoint.name for endpoint in endpoints.list_endpoints(self.session)):
             raise UsageError(f"An endpoint has the name {options.name}", remedy="Choose another --name.")
         submission = self._of_project(command, options)

@@ -9,7 +9,9 @@ from test_waiting_files import notes
 
 from mlops_infra.addons.ml.archives import ENDPOINTS
 from mlops_infra.addons.workbench.archive_check import archives
+from mlops_infra.addons.workbench.guards import SCHEDULES
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
+from mlops_infra.addons.workbench.programs_check import programs
 from mlops_infra.addons.workbench.report import REPORT
 from mlops_infra.addons.workbench.store_checks import LAST_COLLECTION, UNMET, collection
 from mlops_infra.core import ABSENT, CommandFact
@@ -136,3 +138,16 @@ def test_a_full_disk_or_store_names_the_caches_if_they_matter(vision, are_named)
     made.of_kubelet("m1", "alerts", json.dumps({"status": "success", "data": {"result": [alert]}}))
     assert verdict("host.disk", made).evidence.splitlines()[1:] == ([SUMMARY] if are_named else [])
     assert verdict("ml.copies", made, "").evidence.splitlines()[1:] == ([f"w1: {SUMMARY}"] if are_named else [])
+
+
+def with_older_programs() -> Platform:
+    made = without_archive()
+    made.api[SCHEDULES] = ()
+    return made
+
+
+def test_older_programs_are_named_and_later_ones_are_not():
+    made = with_older_programs()
+    assert programs.judge(made.view, "")[0].brief.endswith("in apps: the endpoint wine")
+    made.api[ENDPOINTS][0]["spec"]["template"]["metadata"]["labels"] = {"mlops/programs": "99.0.0"}
+    assert programs.judge(made.view, "") == OK

@@ -13,6 +13,7 @@ from sick import Platform, cluster_of, deployment, node, pod, service, status_li
 from test_caches import (
     with_caches,
     with_failed_collection,
+    with_older_programs,
     with_waiting_files,
     without_archive,
     without_code_of_a_schedule,
@@ -201,6 +202,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "workbench.caches": [lambda: with_caches(free=18)],
     "workbench.unsaved": [with_waiting_files],
     "workbench.archives": [without_archive],
+    "workbench.programs": [with_older_programs],
     "workbench.needs": [without_code_of_a_schedule],
     "workbench.collection": [with_failed_collection],
     "addons.state": [with_broken_addon],

@@ -7,6 +7,7 @@ from typing import Any
 from mlops_infra.addons.workbench.addon import ADDON
 from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
+from mlops_infra.addons.workbench.programs_check import programs
 from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report, gib
 from mlops_infra.addons.workbench.store_checks import collection, needed_files
 from mlops_infra.core import Probe
@@ -115,4 +116,4 @@ def _unsaved(view: View, _: str) -> Verdict:
     )
 
 
-CHECKS = {LAST: (_keeper, _caches, _unsaved, archives, needed_files, collection)}
+CHECKS = {LAST: (_keeper, _caches, _unsaved, archives, needed_files, collection, programs)}

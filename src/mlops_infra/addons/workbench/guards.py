@@ -18,7 +18,7 @@ from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of
 from mlops_infra.pod.common.store_needs import need_of_deployment
 from mlops_infra.resources.api_inventory import Inventory
 
-__all__ = ["PROBES", "refusals", "stranded_files"]
+__all__ = ["PROBES", "SCHEDULES", "refusals", "stranded_files"]
 
 _OWN, _ROLES = Inventory("workbench", ()), Inventory("access", ())
 """They say what the last `up` has applied. Unlike the objects in a namespace, no member can edit them."""

@@ -13,7 +13,7 @@ import typer
 
 from mlops_infra.client.base.run_options import Options, Priority, seconds_of
 from mlops_infra.client.cli import options as shared
-from mlops_infra.client.cli import remove_commands, schedule_commands, serve_commands
+from mlops_infra.client.cli import remove_commands, renew_commands, schedule_commands, serve_commands
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.errors import Declined, InfraError, UsageError
 
@@ -31,6 +31,7 @@ app = typer.Typer(
 app.add_typer(serve_commands.app)
 app.add_typer(schedule_commands.app)
 app.add_typer(remove_commands.app)
+app.add_typer(renew_commands.app)
 
 
 def command_line() -> Any:

@@ -105,6 +105,10 @@ class Screen:
         self.answer(
             shape, "\n\n".join(tables) or "Nothing is running. `mlops ps --all` also lists the runs of the last day."
         )
+        outdated = [schedule.name for schedule in schedules if schedule.is_outdated]
+        outdated += (endpoint.name for endpoint in endpoints if endpoint.is_outdated)
+        if outdated:
+            self.say(f"some run the programs of an older release. To renew them: mlops renew {' '.join(outdated)}")
 
     def callers(self, callers: Sequence[Caller]) -> None:
         rows = [

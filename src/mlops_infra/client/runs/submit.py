@@ -39,6 +39,7 @@ from mlops_infra.client.runs.runs import (
     run_in_mlflow,
     run_of,
 )
+from mlops_infra.client.runs.schedules import store_programs
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
@@ -376,7 +377,7 @@ class Submission:
         if self.recipe.has_program or self.recipe.sweep:
             self._warn_of_what_keeps_it_from_saving()
         with ThreadPoolExecutor() as pool:
-            uploads = [pool.submit(self._store_programs)]
+            uploads = [pool.submit(store_programs, self.session)]
             experiment_id = self.experiment_id
             if self.code:
                 self.recipe = replace(self.recipe, code=self.code.path_in(experiment_id))
@@ -452,10 +453,6 @@ class Submission:
                     next(Source(url, variables, retry_seconds=0).files(page=1))
             except RunError as error:
                 raise InfraError(error.problem.rstrip("."), remedy=error.remedy) from None
-
-    def _store_programs(self) -> None:
-        with suppress(ExistsError):
-            self.session.api("POST", "configmaps", objects.programs())
 
     def _create(self, job: Json, more_secrets: Mapping[str, str]) -> Json:
         """Creates the Job and its Secret, which goes with it. That comes first, or a pod would wait seconds."""

@@ -10,6 +10,7 @@ from mlops_infra.client.runs.runs import Run, run_of, stop, wait_until_saved
 from mlops_infra.client.serving.serving_objects import subdomain
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
+from mlops_infra.pod.common.programs_release import is_endpoint_outdated
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.serving.switching import (
     STORED,
@@ -31,6 +32,8 @@ class Endpoint:
     serves: str
     ready: int
     replicas: int
+    is_outdated: bool = False
+    """Whether it runs the programs of an older release."""
 
 
 def list_endpoints(session: Session) -> list[Endpoint]:
@@ -100,6 +103,7 @@ def endpoint_of(session: Session, deployment: Json) -> Endpoint:
         serves=metadata["annotations"][SERVES],
         ready=deployment["status"].get("readyReplicas", 0),
         replicas=deployment["spec"]["replicas"],
+        is_outdated=is_endpoint_outdated(deployment),
     )
 
 
