@@ -47,12 +47,11 @@ def _both(series: str, bad: str, good: str) -> tuple[Series, Series]:
     return {series: bad}, {series: good}
 
 
-def _endpoint(ready: str, created: str = "0x60", autoscaler: str = "serve-a") -> Series:
+def _endpoint(ready: str, autoscaler: str = "serve-a") -> Series:
     labels = '{namespace="vision",deployment="serve-a"}'
     return {
         f"kube_deployment_status_replicas_available{labels}": ready,
         f"kube_deployment_spec_replicas{labels}": "1x60",
-        f"kube_deployment_created{labels}": created,
         f'kube_horizontalpodautoscaler_spec_min_replicas{{namespace="vision",horizontalpodautoscaler="{autoscaler}"}}': "1x60",
     }
 
@@ -551,9 +550,6 @@ CASES: tuple[Case, ...] = (
     Case("MlQueueDown", *_both('kube_deployment_status_replicas_available{namespace="kueue-system"}', "0x60", "1x60")),
     Case("SharedFolderFails", *_both('shared_folder_works{node="w1"}', "0x30", "1x30")),
     Case("MlEndpointDown", _endpoint("1x27 0x30"), _endpoint("1x28 0x30")),
-    # A first start is no outage, also under the name of an endpoint that was stopped.
-    Case("MlEndpointDown", _endpoint("0x60", created="-86400x60"), _endpoint("0x60")),
-    Case("MlEndpointDown", _endpoint("1x9 0x50"), _endpoint("1x9 0x50", created="0x9 600x50")),
     Case("MlEndpointDown", _endpoint("1x9 0x50"), _endpoint("1x9 0x50", autoscaler="other")),
     Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "7x60", 'mlops_endpoint_hanging_requests{endpoint="a"}': "1x60"} for one in _both('mlops_endpoint_generated_tokens_total{endpoint="a"}', "9x60", "9+60x60"))),
     Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "0+100x60"} for one in _both('mlops_endpoint_requests_total{endpoint="a",code="500"}', "0+6x60", "0+5x60"))),

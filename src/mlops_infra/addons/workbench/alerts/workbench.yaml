@@ -3,18 +3,13 @@ groups:
   - name: workbench
     rules:
       - alert: MlEndpointDown
-        # An endpoint has a Deployment and an autoscaler of one name. Its first start is no outage, so in its first three
-        # hours it must have been ready once. The time of creation tells it from an earlier endpoint of that name.
+        # An endpoint gets its autoscaler, with the name of its Deployment, only after its first start.
         expr: >-
           max by (namespace, endpoint) (label_replace(
             kube_deployment_status_replicas_available{deployment=~"serve-.+"} == 0
             and on (namespace, deployment) kube_deployment_spec_replicas > 0
             and on (namespace, deployment) label_replace(
-              kube_horizontalpodautoscaler_spec_min_replicas, "deployment", "$1", "horizontalpodautoscaler", "(.+)")
-            and on (namespace, deployment) (
-              time() - kube_deployment_created > 3 * 3600
-              or max by (namespace, deployment) (kube_deployment_created) == max by (namespace, deployment) (max_over_time(
-                (kube_deployment_created{deployment=~"serve-.+"} and kube_deployment_status_replicas_available > 0)[3h:30s]))),
+              kube_horizontalpodautoscaler_spec_min_replicas, "deployment", "$1", "horizontalpodautoscaler", "(.+)"),
             "endpoint", "$1", "deployment", "serve-(.+)"))
         for: 2m
         labels: {severity: critical}
