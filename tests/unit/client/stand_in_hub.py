@@ -6,6 +6,7 @@ import struct
 import threading
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,11 +19,14 @@ from mlops_infra.client.base.gpu_types import GpuType
 from mlops_infra.client.serving.language_models import engine_for
 from mlops_infra.client.serving.model_files import model_files
 from mlops_infra.mirror import hub as mirror
+from mlops_infra.pod.common.tls import client_context
 
 COMMIT = "c" * 40
 GIB = 2**30
 MODEL = "hf://org/Chat-1B"
 EIGHT_L4 = GpuType("L4", 24564, shared=False, total=8, free=8, most_on_a_node=8)
+_ONE_CONTEXT = cache(client_context)
+"""Loading the system's CAs would take most of a test's time."""
 
 
 def gguf(values, tensors=()):
@@ -89,6 +93,7 @@ def stand_in_hub(tmp_path, platform, monkeypatch):
         return folder
 
     made.add = add
+    monkeypatch.setattr("mlops_infra.client.serving.model_files.client_context", _ONE_CONTEXT)
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         monkeypatch.setenv("HF_ENDPOINT", url := f"http://127.0.0.1:{server.server_port}")
