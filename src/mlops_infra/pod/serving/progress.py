@@ -6,12 +6,14 @@ import re
 from collections.abc import Callable
 
 from mlops_infra.pod.common.web import RequestError, request
-from mlops_infra.pod.serving.first_request import EXAMPLES
+from mlops_infra.pod.serving.first_request import COMPLETIONS, EMBEDDINGS, EXAMPLES, RERANK
 from mlops_infra.pod.serving.health import Health
 
 _LONG_STEP = 60
 """The seconds to wait for a page. llama.cpp, and a model that holds Python's lock, answer only between two steps."""
-_TRIAL_SECONDS = 10
+_TRIAL_AFTER = 10
+_TRIALS = {COMPLETIONS: {"prompt": "a", "max_tokens": 1}, EMBEDDINGS: {"input": "a"}, RERANK: EXAMPLES[RERANK]}
+"""A chat is not among them: on a busy CPU its template alone takes many seconds."""
 _COUNTERS = re.compile(
     # llama.cpp counts tokens only at the end of an answer, but its steps at once.
     r"(?m)^(?:vllm:prompt_tokens_total|vllm:generation_tokens_total|llamacpp:n_decode_total)\b.*$"
@@ -56,13 +58,13 @@ class EngineProgress:
             self._last_counters = counters
             return True
         # The gateway's requests may never have reached it, as when a caller leaves during the upload.
-        return self._health.stalled_seconds() > _TRIAL_SECONDS and self._answers_trial()
+        return self._health.stalled_seconds() > _TRIAL_AFTER and self._answers_trial()
 
     def _answers_trial(self) -> bool:
         """Sends the smallest request of each kind, until one fits the model. Only silence counts against it."""
-        for path, body in EXAMPLES.items():
+        for path, body in _TRIALS.items():
             try:
-                request("POST", self._url + path, body | {"max_tokens": 1}, timeout=_TRIAL_SECONDS)
+                request("POST", self._url + path, body, timeout=_LONG_STEP)
             except RequestError as error:
                 if not error.status:
                     return False
