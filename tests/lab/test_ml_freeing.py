@@ -47,7 +47,12 @@ def test_a_resumed_run_outlasts_the_one_whose_packs_it_shares(lab, ada):
     second = ada.json("run", "--resume", first["id"])
     model = {"name": first["id"]}
     mlflow(ada, "POST", "mlflow/registered-models/create", model)
-    mlflow(ada, "POST", "mlflow/model-versions/create", model | {"source": f"runs:/{first['run']}/outputs"})
+    mlflow(
+        ada,
+        "POST",
+        "mlflow/model-versions/create",
+        model | {"source": f"runs:/{first['run']}/outputs", "run_id": first["run"]},
+    )
     assert f"models:/{first['id']}/1 needs" in ada("rm", first["id"], "--yes", rc=1).stderr
     mlflow(ada, "DELETE", "mlflow/registered-models/delete", model)
     removed = ada.json("rm", first["id"], "outputs/b", "--yes")
