@@ -41,6 +41,7 @@ from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed
 from mlops_infra.pod.jobs.children import stop_children
+from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
 from mlops_infra.pod.jobs.stored_weights import StoredWeights
 from mlops_infra.pod.jobs.sweep import RunningSweep
@@ -99,6 +100,8 @@ class Agent:
         except RunError as error:
             result = replace(result, problem=error.problem, remedy=error.remedy)
         except RequestError as error:
+            if error.url.startswith(self.job.api.server.url) and not error.is_refusal:
+                self.job.stopping.set()  # The only master may be rebooting. The Job will make another pod.
             result = replace(result, problem=f"A request has failed: {error}", remedy="Try again.")
         except Exception as error:
             self.log.say(traceback.format_exc())
@@ -316,7 +319,7 @@ class Agent:
         # If it gave up while the API is away, the Job would run the program again.
         job.api.server.retry_seconds = float("inf")
         if result.exit_code:
-            job.leave_with_peers()
+            leave_if_peer_is_lost(job)
         pod, present_job = job.pods().get(job.pod_name), job.api("GET", f"jobs/{job.name}")
         is_complete = not (result.exit_code or lost or self.program.was_stopped) and job.size == 1
         is_stopped = not is_complete and (job.stopping.is_set() or pod is None or is_leaving(pod))

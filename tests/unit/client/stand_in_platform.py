@@ -71,7 +71,7 @@ class StandInKubernetes(dict):
     namespace = "apps"
 
     def __init__(self):
-        self.server, self.requests = SimpleNamespace(retry_seconds=0), []
+        self.server, self.requests = SimpleNamespace(url="https://kubernetes", retry_seconds=0), []
         self.before = lambda method, what: None
 
     def __call__(self, method, what, body=None, labelSelector="", fieldSelector="", dryRun="", **_):  # noqa: N803
