@@ -13,7 +13,7 @@ from functools import cached_property
 from mlops_infra.pod.serving.chance import Share, chance_of_durations, chance_of_share
 from mlops_infra.pod.serving.counts import GAVE_UP, LONGEST_WAIT, PACE_TOKENS, Counts, quantile_of
 
-ENOUGH = 50
+_ENOUGH = 50
 _WARM_UP = 10
 """The seconds in which a new version may be slow."""
 _SHORTEST_HANG = 10
@@ -32,7 +32,7 @@ _FINAL_IF_ALL_BAD = 0.01
 
 _FLAWLESS = 100
 """An old version without a bad request counts as having had at least so many, or a quiet one would let anything in."""
-_UNSEEN_STREAM_ERRORS = Share(10, 100)
+_UNSEEN_STREAM_ERRORS = Share(15, 100)
 """What is assumed of an old version whose gateway does not read streams."""
 _FEWEST_DURATIONS = 3
 _MANY_DURATIONS = 30
@@ -134,7 +134,7 @@ class Comparison:
         if self.history.has_read_streams or new.fraction <= _FAR_MORE:
             return None
         text = f"{new.bad} of its {new.total} requests have failed as streams with an error event"
-        return Difference(text, chance_of_share(new, _UNSEEN_STREAM_ERRORS))
+        return Difference(text, chance_of_share(new, _UNSEEN_STREAM_ERRORS), _limit_for(new))
 
     def _unfinished(self) -> Difference | None:
         """A stream may begin with the status 200, and then hang."""
@@ -157,7 +157,7 @@ class Comparison:
             if not earlier.bad:
                 earlier = Share(0, max(earlier.total, _FLAWLESS))
             chance = min(chance, chance_of_share(new, earlier))
-        return Difference(text, chance, _FINAL_IF_ALL_BAD if new.bad == new.total else _FINAL)
+        return Difference(text, chance, _limit_for(new))
 
     def _slowness(self) -> Difference | None:
         if self.allows_slower:
@@ -197,9 +197,13 @@ class Trial:
 def _has_seen_enough(comparison: Comparison, seconds: float) -> bool:
     # While most requests are under way, those that have ended are only the fastest.
     under_way = comparison.new.open_answers + comparison.new.waiting.total()
-    if comparison.new.accepted < max(ENOUGH, under_way) or comparison.doubt():
+    if comparison.new.accepted < max(_ENOUGH, under_way) or comparison.doubt():
         return False
     return seconds >= _WARM_UP or not comparison.slowness()
+
+
+def _limit_for(new: Share) -> float:
+    return _FINAL_IF_ALL_BAD if new.bad == new.total else _FINAL
 
 
 def _refused_share(counts: Counts) -> Share:
