@@ -35,7 +35,7 @@ def replica(monkeypatch):
         received = []
 
         class Engine(QuietHandler):
-            def do_POST(self):
+            def do_POST(self):  # noqa: N802
                 received.append(bytes(self.headers) + self.rfile.read(int(self.headers["Content-Length"])))
                 self.respond(200 if self.path == known else 400, "no chat template")
 

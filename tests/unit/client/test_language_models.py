@@ -23,7 +23,11 @@ def test_safetensors_on_gpus_run_on_vllm_from_a_pinned_copy(hub, client):
     copied = version.submission.recipe.weights
     assert (copied.commit, [*copied.sizes]) == (COMMIT, ["config.json", "model.safetensors"])
     assert (deployment["metadata"]["name"], deployment["spec"]["replicas"]) == ("serve-chat-1b", 1)
-    assert program["command"][:3] == ["vllm", "serve", "/models/org/Chat-1B"] and program["command"][-1] == "4096"
+    assert program["command"][:3] == ["vllm", "serve", "/models/org/Chat-1B"] and "4096" in program["command"]
+    assert program["command"][-1] == "chat-1b" and "chat-1b" not in version.submission.recipe.command
+    helper = deployment["spec"]["template"]["spec"]["containers"][2]
+    assert version.plan().has_engine and '"model_name": "org/Chat-1B"' in helper["command"][-1]
+    assert "/v1/chat/completions" in version.curl_line()
     assert copied.url in deployment["spec"]["template"]["spec"]["initContainers"][0]["command"]
     assert "memory" not in program["resources"]["limits"] and hub.downloads == 0
 
