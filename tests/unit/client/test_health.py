@@ -38,10 +38,10 @@ def test_a_slow_program_stays_ready_while_its_callers_wait(replica):
     assert [replica.after(599), replica.after(2)] == ["ready", "dead"]
 
 
-@pytest.mark.parametrize(("losses", "state"), [(0, "ready"), (1, "unready")])
-def test_a_duration_is_usual_if_all_callers_have_waited_for_it(replica, losses, state):
-    replica.losses += losses
-    replica.after(100)
+@pytest.mark.parametrize(("seconds", "state"), [(100, "ready"), (601, "unready")])
+def test_a_duration_is_usual_if_it_has_ended_without_a_restart(replica, seconds, state):
+    replica.losses += 1
+    replica.after(seconds)
     replica.health.note_progress()
     replica.losses += 1
     assert [replica.after(0), replica.after(290)] == ["ready", state]

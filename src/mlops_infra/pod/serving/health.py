@@ -47,9 +47,9 @@ class Health:
     def note_progress(self) -> None:
         """Notes that the program has got on with its work, or is free for more."""
         with self._lock:
-            if not self.has_lost_callers():
-                # All callers have waited for so long, so that is usual for this model.
-                self._patience = max(self._patience, 3 * self.stalled_seconds())
+            if (stalled := self.stalled_seconds()) <= self._limit:
+                # It has ended without a restart, so the model can take that long.
+                self._patience = min(max(self._patience, 3 * stalled), self._limit)
             self._last_progress = self._clock()
             self._losses = self._count_losses()
 
