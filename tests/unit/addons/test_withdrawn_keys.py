@@ -18,7 +18,7 @@ CURRENT = fingerprint({"KEY": b"key"})
 
 def replica(container="helper"):
     """Returns one that is running, but not ready."""
-    spec = {"containers": [{"name": container}], "volumes": [{"name": "keys"}]}
+    spec = {"containers": [{"name": container}], "volumes": [{"name": "keys"}] if container == "helper" else []}
     return {"metadata": {"name": "serve-wine-1"}, "spec": spec, "status": {"phase": "Running"}}
 
 
@@ -63,9 +63,7 @@ def test_mlops_key_names_a_replica_that_has_the_key_until_it_has_not(monkeypatch
         ("gateway", None, True, True),
     ],
 )
-def test_a_rotation_asks_the_replicas_that_it_has_not_restarted(
-    monkeypatch, container, loaded, is_restarted, is_withdrawn
-):
+def test_a_rotation_asks_the_replicas(monkeypatch, container, loaded, is_restarted, is_withdrawn):
     monkeypatch.setattr(shared_secrets, "_LONGEST_WAIT_FOR_KEYS", -1)
     objects = {"secrets": [{"data": {"KEY": "a2V5"}}], "pods": [replica(container)]}
     admin = SimpleNamespace(items=lambda *words: objects[words[2]], run=answering(loaded))
@@ -90,3 +88,13 @@ def test_a_restore_lists_the_callers_whose_keys_work(monkeypatch, listed, expect
     cluster = SimpleNamespace(workbench=SimpleNamespace(enabled=True))
     callers = endpoint_callers.read_callers(SimpleNamespace(cluster=cluster, context=None, transport=None))
     assert expected in "\n".join(backup_restore._key_lines(SimpleNamespace(callers=callers), STYLE))
+
+
+@pytest.mark.parametrize("container", ["helper", "gateway"])
+def test_a_rotation_asks_the_canary_of_a_restarted_endpoint(monkeypatch, container):
+    monkeypatch.setattr(shared_secrets, "_LONGEST_WAIT_FOR_KEYS", -1)
+    wine = shared_secrets.Endpoint("vision", "wine", ("default",), True, False)
+    canary = replica(container) | {"metadata": {"name": "canary-a1-1"}}
+    secret = {"data": {"KEY": "a2V5"}}
+    admin = SimpleNamespace(items=lambda *words: [canary if wine.selector in words else secret], run=answering("old"))
+    assert rotation._unconfirmed_keys(admin, [wine], ()) == ("vision/wine",)

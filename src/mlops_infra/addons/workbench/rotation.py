@@ -123,12 +123,13 @@ def _apply(admin: StoreAdmin, person: Person, salts: Salts) -> None:
 def _unconfirmed_keys(
     admin: StoreAdmin, endpoints: Sequence[Endpoint], not_restarted: Sequence[str]
 ) -> tuple[str, ...]:
-    """Returns the endpoints whose old keys may still work. The replicas of a restarted one have never had them."""
-    return tuple(
-        endpoint.full_name
-        for endpoint in endpoints
-        if endpoint.full_name in not_restarted and not Namespace(admin, endpoint.namespace).confirm_keys(endpoint)
-    )
+    """Returns the endpoints whose old keys may still work. A restart does not replace a canary."""
+    unconfirmed = []
+    for endpoint in endpoints:
+        is_restarted = endpoint.is_running and endpoint.full_name not in not_restarted
+        if not Namespace(admin, endpoint.namespace).confirm_keys(endpoint, is_restarted=is_restarted):
+            unconfirmed.append(endpoint.full_name)
+    return tuple(unconfirmed)
 
 
 def _restart(admin: StoreAdmin, person: Person, endpoints: Sequence[Endpoint]) -> tuple[str, ...]:

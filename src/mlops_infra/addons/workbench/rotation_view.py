@@ -46,7 +46,7 @@ def rotated_text(done: Rotated, style: Style) -> str:
             lines.append(
                 f"{warning} the old keys of {endpoint.full_name} may still work, and the new ones may not: a replica "
                 "has not confirmed them. To restart it, with a pause: "
-                f"kubectl -n {endpoint.namespace} delete pods -l app.kubernetes.io/name=serve-{name}"
+                f"kubectl -n {endpoint.namespace} delete pods -l {endpoint.selector}"
             )
         for caller in endpoint.callers:
             lines.append(f"Give {caller} its new key for {endpoint.full_name}: mlops key {name} --caller {caller}")

@@ -51,6 +51,11 @@ class Endpoint:
     can_keep_old_keys: bool
 
     @property
+    def selector(self) -> str:
+        """The labels of its replicas and canaries. The pod of a release lacks the second."""
+        return f"{ENDPOINT}={self.name},app.kubernetes.io/name"
+
+    @property
     def full_name(self) -> str:
         return f"{self.namespace}/{self.name}"
 
@@ -116,15 +121,16 @@ class Namespace:
             "-n", self.name, "annotate", "--overwrite", "pods", "-l", selector, f"mlops/keys={time.time()}"
         )
 
-    def confirm_keys(self, endpoint: Endpoint) -> bool:
-        """Waits until all replicas have the keys that are in the Secret. Returns False if one does not confirm that."""
+    def confirm_keys(self, endpoint: Endpoint, *, is_restarted: bool) -> bool:
+        """Waits until all replicas and canaries have the Secret's keys. Returns False if one does not confirm that."""
         name = f"serve-{endpoint.name}"
         for _ in attempts(_LONGEST_WAIT_FOR_KEYS, _PAUSE):
             wanted = keys.fingerprint_of_secret(self._named("secrets", name)["data"])
-            pods = [dict(pod) for pod in self._items("pods", "-l", f"app.kubernetes.io/name={name}")]
+            pods = [dict(pod) for pod in self._items("pods", "-l", endpoint.selector)]
             running = [pod for pod in pods if pod["status"].get("phase") == "Running" and not is_leaving(pod)]
             # The gateway of release 0.3 reads its key only at its start, and cannot be asked.
-            if not all(map(has_helper, running)):
+            silent = [Object(pod).name for pod in running if not has_helper(pod)]
+            if not all(is_restarted and pod.startswith(name) for pod in silent):
                 return False
             if all(self._has_loaded(Object(pod).name, wanted) for pod in running if keys.are_mounted_in(pod)):
                 return True
