@@ -7,6 +7,7 @@ import json
 from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from packaging.version import Version
@@ -120,3 +121,11 @@ def test_a_colleagues_schedule_keeps_its_id_and_its_pause_and_gets_this_client(p
     assert new.recipe == replace(recipe, client=new.recipe.client, save_limit=NO_SAVE_LIMIT)
     assert new.identity == order.identity and new.keeps_folders and new.recipe.client.path in platform.mlflow
     assert f"configmaps/{objects.programs()['metadata']['name']}" in platform.kubernetes
+
+
+def test_a_failed_start_is_undone_after_an_interruption_too(serve, monkeypatch):
+    deployment = serve("0.4")
+    old = deepcopy(deployment["spec"])
+    monkeypatch.setattr(renewal, "_wait", Mock(side_effect=[KeyboardInterrupt, renewal._NotStartedError("It fails")]))
+    assert mlops(["renew", "wine"]) and deployment["spec"] != old
+    assert mlops(["renew", "wine"]) == 1 and deployment["spec"] == old and not deployment["metadata"]["annotations"]

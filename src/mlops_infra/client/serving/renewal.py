@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable
 
@@ -18,6 +19,8 @@ from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.serving.replicas import ready_among, why_broken, why_unscheduled
 from mlops_infra.pod.serving.switching import RECREATE, ROLLING, annotating, is_rolled_out, version_of
 
+_BEFORE = "mlops/before-renewal"
+"""The annotation of a Deployment with its earlier pod template, until the renewal has ended."""
 _PAUSE = 2
 _LONGEST_WAIT_FOR_ROOM = 180
 """A team gets its guaranteed GPUs back within two minutes."""
@@ -35,19 +38,25 @@ def renew_endpoint(session: Session, name: str, say: Callable[[str], None], *, r
         return
     old = deployment["spec"]["template"]
     version = version_of(old)
-    # After an interrupted renewal only the wait is left.
-    new = renewed_template(session, deployment, say) if has_older_programs(old) else old
+    if has_older_programs(old):
+        new = renewed_template(session, deployment, say)
+    else:
+        # After an interrupted renewal only the wait is left.
+        new = old
+        if noted := deployment["metadata"]["annotations"].get(_BEFORE):
+            old = json.loads(noted)
     if others := releases_under_way(session, name):
         raise InfraError(f"{others[0].person} is releasing {name}", remedy=f"Wait for it: mlops logs -f {others[0].id}")
     store_programs(session)
     if replaces:
         say(f"{name} will not answer between the end of its replicas and the start of the new ones")
-    session.api("PATCH", f"deployments/serve-{name}", _change(deployment, new, replaces=replaces))
+    steps = [*_change(deployment, new, replaces=replaces), annotating(_BEFORE, json.dumps(old))]
+    session.api("PATCH", f"deployments/serve-{name}", steps)
     say(f"waiting until all replicas of {name} are renewed")
     try:
         _wait(session, name, version, replaces=replaces)
     except _NotStartedError:
-        if new is not old:
+        if new != old:
             say(f"the renewal has failed: {name} gets its earlier programs back")
             _undo(session, name, old, say, replaces=replaces)
         raise
@@ -55,7 +64,7 @@ def renew_endpoint(session: Session, name: str, say: Callable[[str], None], *, r
 
 
 def _conclude(session: Session, name: str) -> None:
-    changes = {"metadata": {"annotations": {RENEWING: None}}, "spec": {"strategy": ROLLING}}
+    changes = {"metadata": {"annotations": {RENEWING: None, _BEFORE: None}}, "spec": {"strategy": ROLLING}}
     session.api("PATCH", f"deployments/serve-{name}", changes)
 
 
