@@ -79,7 +79,10 @@ class Site:
         stored = stored_weights.StoredWeights.of_release(model(name), endpoint, self.job, self.said.append)
         stored.prepare_copy(SimpleNamespace(server=SimpleNamespace(call=lambda *_: ROOMY | room)))
         store_copy(self.bucket, name)
-        if not is_rejected:
+        stored.keep_copy()
+        if is_rejected:
+            stored.drop_rejected(endpoint)
+        else:
             earlier = self.kubernetes.get(f"deployments/{endpoint}", {}).get("urls", [])
             self.add(f"deployments/{endpoint}", [model(name).url, *earlier[:1]])
             stored.delete_displaced(endpoint)
@@ -217,3 +220,10 @@ def test_a_download_obeys_the_rate_limit_and_asks_for_bounded_ranges(bucket, mon
         weights.copy_weights(model("a"), print, SimpleNamespace(is_set=bool, wait=waits.append))
         server.shutdown()
     assert (ranges, waits, [*bucket.values()]) == ([(0, 5), (6, 9), (6, 9)], [251], [b"0123456789"])
+
+
+def test_a_served_copy_stays_if_the_end_of_its_release_fails(site, monkeypatch):
+    monkeypatch.setattr(stored_weights.StoredWeights, "delete_displaced", lambda *_: None)
+    site.release("a")
+    del site.kubernetes["deployments/chat"]
+    assert site.release("b") == {"a", "b"}

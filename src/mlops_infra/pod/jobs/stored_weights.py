@@ -39,6 +39,7 @@ class StoredWeights:
     def __init__(self, weights: Weights | None, before: str, job: Job, say: Callable[[str], None]) -> None:
         self._weights = weights
         self._before = before
+        self._cleared_note = ""
         self._job = job
         self._say = say
         self._settings = site_settings()
@@ -81,6 +82,22 @@ class StoredWeights:
             # If this release fails, the copy stays for a second attempt, and goes with a release of other weights.
             self._bucket.touch(f"{_NOTES}/{_MADE}/{copy}")
             self._bucket.touch(f"{_NOTES}/{_DROPPED}/{copy}")
+
+    def keep_copy(self) -> None:
+        """Has to succeed before the new weights are served: no later failure may cost them. Raises RequestError."""
+        if self._weights and (copy := self._weights.url.removeprefix(self._top)) in self._noted(_DROPPED):
+            self._cleared_note = f"{_NOTES}/{_DROPPED}/{copy}"
+            self._bucket.delete(self._cleared_note)
+
+    def drop_rejected(self, deployment: str) -> None:
+        """Undoes `keep_copy` after a failed release, unless the endpoint has the weights. Only reports a failure."""
+        if not (self._weights and self._cleared_note):
+            return
+        try:
+            if self._weights.url not in json.dumps(self._job.api("GET", f"deployments/{deployment}")):
+                self._bucket.touch(self._cleared_note)
+        except RequestError as error:
+            self._report(error)
 
     def delete_displaced(self, deployment: str) -> None:
         """Deletes the copies that a successful release has pushed out of the kept versions. Only reports a failure."""
