@@ -105,10 +105,12 @@ def stand_in_hub(tmp_path, platform, monkeypatch):
         server.shutdown()
 
 
-def engine_of(client, *words, types=(EIGHT_L4,), say=print, **given):
+def engine_of(client, *words, types=(EIGHT_L4,), say=print, running=None, **given):
     options = Options(**given)
     files = model_files(client.session, words[0], "")
-    return engine_for(files, words[1:], options.recipe("release", words), options, client.session.settings, types, say)
+    return engine_for(
+        files, words[1:], options.recipe("release", words), options, client.session.settings, types, say, running
+    )
 
 
 def prepared(client, *words, **options):

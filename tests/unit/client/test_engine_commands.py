@@ -120,9 +120,12 @@ def test_embedders_and_rerankers_are_recognized(hub, client):
     ("projectors", "chosen"),
     [(["mmproj-BF16", "mmproj-F16", "mmproj-Q8_0"], ["mmproj-F16.gguf"]), (["mmproj-2b-f16", "mmproj-7b-f16"], [])],
 )
-def test_a_vision_model_gets_its_projector(hub, client, projectors, chosen):
+def test_a_vision_model_gets_its_projector_only_on_request(hub, client, projectors, chosen):
     hub.add({"q4/a.gguf": gguf({})} | {f"{name}.gguf": 5 for name in projectors})
-    recipe = engine_of(client, f"{MODEL}:q4/a.gguf").recipe
+    said = []
+    recipe = engine_of(client, f"{MODEL}:q4/a.gguf", say=said.append).recipe
+    assert [*recipe.weights.sizes] == ["q4/a.gguf"] and "--mmproj" not in recipe.command
+    recipe = engine_of(client, f"{MODEL}:q4/a.gguf", *said[0].partition("add: -- ")[2].split()).recipe
     assert [*recipe.weights.sizes] == [*chosen, "q4/a.gguf"]
     assert values_of(recipe.command, "--mmproj") == [f"/models/org/Chat-1B/{name}" for name in chosen]
 
@@ -157,11 +160,12 @@ def test_what_no_engine_could_serve_is_refused(hub, client, files, said):
         engine_of(client, f"{MODEL}:a.gguf" if "a.gguf" in files else MODEL)
 
 
-def test_a_header_that_cannot_be_read_is_not_guessed(hub, client):
+def test_a_header_that_cannot_be_read_gets_only_a_warning(hub, client):
     hub.add({"a.gguf": gguf(LLAMA_8B)})
     hub.cuts = 1
-    with pytest.raises(InfraError, match="cannot be read"):
-        engine_of(client, f"{MODEL}:a.gguf")
+    said = []
+    engine = engine_of(client, f"{MODEL}:a.gguf", say=said.append)
+    assert "cannot be read" in said[0] and (engine.path, value(engine, "--ctx-size")) == ("", "8192")
 
 
 def deployment(env, *words):
@@ -179,3 +183,28 @@ def test_vllm_answers_for_the_endpoints_name_and_for_earlier_ones(hub, client):
         named = with_names(recipe, "chat", deployment(named.env, f"s3://b/run-{night}"))
     names = values_of(named.command, "--served-model-name")
     assert {"a/b", "run-49"} < set(names) and len(names) == 23
+
+
+@pytest.mark.parametrize(
+    ("pooling", "words", "tokens", "batch"),
+    [
+        (3, "", "8192", ""),
+        (3, "-c 32768", "32768", ""),
+        (1, "-c 32768", "32768", "2048"),
+        (1, "-ub 8192", "8192", "8192"),
+    ],
+)
+def test_only_the_user_gives_an_embedder_a_large_batch(hub, client, pooling, words, tokens, batch):
+    hub.add({"a.gguf": gguf(LLAMA_8B | {"llama.pooling_type": pooling})})
+    engine = engine_of(client, f"{MODEL}:a.gguf", *words.split())
+    assert (value(engine, "--ctx-size", "-c"), value(engine, "--ubatch-size", "-ub")) == (tokens, batch)
+
+
+def test_an_endpoint_that_could_fetch_images_still_can(hub, client):
+    hub.add(safetensors(vision_config={}))
+    option = "--allowed-media-domains"
+    for command, hosts in ((None, "none.invalid"), (["vllm"], ""), (["vllm", option, "none.invalid"], "none.invalid")):
+        running = command and {"spec": {"template": {"spec": {"containers": [{"command": command}]}}}}
+        said = []
+        assert value(engine_of(client, MODEL, gpus=1, say=said.append, running=running), option) == hosts
+        assert option in said[0]

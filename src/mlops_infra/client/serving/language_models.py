@@ -13,12 +13,13 @@ from mlops_infra.client.base.run_options import EndpointOptions, Options
 from mlops_infra.client.project.plan import CONDA, with_python
 from mlops_infra.client.project.python import DEFAULT
 from mlops_infra.client.serving.engine_words import has_option
-from mlops_infra.client.serving.llama_cpp import LlamaCpp
+from mlops_infra.client.serving.llama_cpp import PROJECTOR_OPTIONS, LlamaCpp
 from mlops_infra.client.serving.model_files import MODELS, ModelFiles
 from mlops_infra.client.serving.vllm import can_split, path_on_vllm, with_vllm
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.contract import Needs, Recipe, Settings
 from mlops_infra.pod.common.text import size_text
+from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, EXAMPLES, RERANK, TRANSCRIPTIONS
 
 ENGINE_PORT, HEALTH = 8080, "/health"
@@ -82,9 +83,20 @@ def engine_for(  # noqa: PLR0917
     settings: Settings,
     types: Sequence[GpuType],
     say: Callable[[str], None],
+    running: Json | None = None,
 ) -> Engine:
-    """Completes the recipe of an endpoint. `words` go to the engine. Raises InfraError if the model cannot fit."""
+    """Completes the recipe of an endpoint. Raises InfraError if the model cannot fit.
+
+    `words` go to the engine. `running` is the endpoint's Deployment, if it has one.
+    """
     _check_words(words)
+    if why := files.facts.why_unread:
+        say(
+            f"warning: {why} from this machine, so no options for tools, embeddings or several chats are chosen. "
+            "Run this again where it can be read, or give the engine's options after --."
+        )
+    if files.weights_with_projector and has_option(words, *PROJECTOR_OPTIONS):
+        files = replace(files, weights=files.weights_with_projector)
     chooses_format = has_option(words, "--load-format", "--config-format", "--tokenizer-mode")
     if recipe.gpus and files.mistral_weights and not chooses_format:
         files = replace(files, weights=files.mistral_weights)
@@ -102,7 +114,7 @@ def engine_for(  # noqa: PLR0917
     elif recipe.gpus:
         title = "vLLM"
         _check_split(files, words, recipe, types)
-        recipe = with_vllm(recipe, files, words, say)
+        recipe = with_vllm(recipe, files, words, say, running)
         memory = min(files.needed + 2 * _GIB, 8 * _GIB)
         path = path_on_vllm(files.facts, words)
     else:

@@ -19,6 +19,7 @@ from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, RERANK
 
 LLAMA_CPP = "ghcr.io/ggml-org/llama.cpp:server-b9445"
 LLAMA_CPP_FOR_GPUS = "ghcr.io/ggml-org/llama.cpp:server-cuda-b9445"
+PROJECTOR_OPTIONS = ("--mmproj", "-mm")
 _MIB = 2**20
 _GIB = 2**30
 _MOST_SLOTS = 4
@@ -55,8 +56,11 @@ class LlamaCpp:
         recipe = self.recipe
         files = self.files
         command = ["/app/llama-server", "--model", f"{files.folder}/{files.gguf}", "--alias", files.name, "--metrics"]
-        if files.projector and not has_option(self.words, "--mmproj", "-mm", "--no-mmproj"):
-            command += ["--mmproj", f"{files.folder}/{files.projector}"]
+        if files.projector and not has_option(self.words, *PROJECTOR_OPTIONS, "--no-mmproj"):
+            say(
+                "images are off, because llama.cpp would fetch any URL of a caller, also inside the cluster. "
+                f"To turn them on, add: -- --mmproj {files.folder}/{files.projector}"
+            )
         if self.path == EMBEDDINGS:
             command.append("--embeddings")
         elif self.path == RERANK:
@@ -69,6 +73,8 @@ class LlamaCpp:
             command += ["--threads", str(math.ceil(recipe.cpus))]
         if (slots := numbers["--parallel"]) > 0:
             tokens = numbers.get("--ctx-size", 0) // slots
+            if self._computes_whole_texts():
+                tokens = min(tokens or numbers["--ubatch-size"], numbers["--ubatch-size"])
             length = f"up to {tokens:,} tokens" if tokens else "as many tokens as fit"
             say(f"a request may have {length}, and a replica answers {slots} at a time while others wait")
         # The image has its libraries in its own working folder.
@@ -99,13 +105,21 @@ class LlamaCpp:
                 given[option] = int(text)
         return given
 
+    def _computes_whole_texts(self) -> bool:
+        """Whether a text has to fit into one batch, whose memory grows with the square of its size."""
+        pooling = values_of(self.words, "--pooling")
+        pools_last_token = pooling == ["last"] if pooling else self.files.facts.pools_last_token
+        return self.path == RERANK or (self.path == EMBEDDINGS and not pools_last_token)
+
     def _numbers(self) -> dict[str, int]:
         given = self._given()
+        slots = max(given.get("--parallel", 1), 1)
+        if self._computes_whole_texts():
+            batch = given.get("--ubatch-size") or self._at_most(_CONTEXT_OF_A_TEXT)
+            batches = {"--batch-size": batch, "--ubatch-size": batch}
+            return {"--parallel": slots, "--ctx-size": slots * self._at_most(batch), "--cache-ram": 0} | batches | given
         if self.path != CHAT:
-            slots = max(given.get("--parallel", 1), 1)
-            tokens = given.get("--ctx-size") or slots * self._at_most(_CONTEXT_OF_A_TEXT)
-            batches = {"--batch-size": tokens // slots, "--ubatch-size": tokens // slots}
-            return {"--parallel": slots, "--ctx-size": tokens, "--cache-ram": 0} | batches | given
+            return self._slots(slots) | {"--cache-ram": 0} | given
         numbers = {"--parallel": 1, "--cache-ram": self._prompt_cache() // _MIB}
         if "--ctx-size" not in given:
             numbers |= self._slots(max(given.get("--parallel", 0), 0))

@@ -14,6 +14,7 @@ from mlops_infra.pod.serving.first_request import CHAT, COMPLETIONS, EMBEDDINGS,
 
 MOST_READ = 64 * 2**20
 """The bytes at the beginning of a file within which its settings have to be."""
+_LAST_POOLING = 3
 _RANK_POOLING = 4
 
 
@@ -30,6 +31,10 @@ class Facts:
     context: int = 0
     bytes_per_token: int = 0
     """The most that one token of the context takes in memory."""
+    pools_last_token: bool = False
+    reads_media: bool = False
+    why_unread: str = ""
+    """Why this machine could not fetch the settings. The nodes may still reach them."""
 
 
 @dataclass(frozen=True)
@@ -73,6 +78,8 @@ def facts_of_config(folder: Folder) -> Facts:
             chat_template=template,
             heads=_count(of_text.get("num_attention_heads") or of_text.get("n_head")),
             key_value_heads=_count(of_text.get("num_key_value_heads")),
+            reads_media="preprocessor_config.json" in folder.sizes
+            or bool({"vision_config", "audio_config"} & {*config}),
         )
 
 
@@ -119,6 +126,7 @@ def facts_of_gguf(folder: Folder, path: str) -> Facts:
             family=family,
             context=_count(values.get("context_length")),
             bytes_per_token=_bytes_per_token(values),
+            pools_last_token=values.get("pooling_type") == _LAST_POOLING,
         )
 
 

@@ -53,6 +53,7 @@ class ModelFiles:
     gguf: str = ""
     projector: str = ""
     """The GGUF file with which llama.cpp reads images."""
+    weights_with_projector: Weights | None = None
     mistral_weights: Weights | None = None
     """The model in Mistral's own format. Only with that does vLLM use Mistral's tokenizer."""
 
@@ -207,7 +208,8 @@ def _read_at_the_hub(folder: str, token: str, path: str) -> Generator[bytes]:
         with httpx.stream(
             "GET", url, headers=headers, follow_redirects=True, timeout=30, verify=client_context()
         ) as answer:
-            if answer.status_code in (401, 403):
+            # After a redirection it is rather a firewall that refuses.
+            if answer.status_code in (401, 403) and not answer.history:
                 raise InfraError(f"{url} is refused with {answer.status_code}", remedy=GATED_REMEDY)
             # A mirror may not know ranges.
             yield from islice(answer.raise_for_status().iter_bytes(_PIECE), MOST_READ // _PIECE)
@@ -268,13 +270,22 @@ def _gguf_model(folder: Folder, file: str, copy_of: _CopyOf) -> ModelFiles:
     chosen = _parts_of(file, folder.sizes)
     first = min(chosen)
     choice = first.replace("/", "-")
-    if projector := _projector_for(first, folder.sizes):
-        chosen.add(projector)
-        choice += "-mmproj"
-    facts = facts_of_gguf(folder, first)
+    projector = _projector_for(first, folder.sizes)
     return ModelFiles(
-        address=folder.address, weights=copy_of(chosen, choice), facts=facts, gguf=first, projector=projector
+        address=folder.address,
+        weights=copy_of(chosen, choice),
+        facts=_facts_if_reachable(partial(facts_of_gguf, folder, first)),
+        gguf=first,
+        projector=projector,
+        weights_with_projector=copy_of(chosen | {projector}, f"{choice}-mmproj") if projector else None,
     )
+
+
+def _facts_if_reachable(read: Callable[[], Facts]) -> Facts:
+    try:
+        return read()
+    except UnreachableError as error:
+        return Facts(path="", why_unread=error.brief)
 
 
 def _weights_among(listed: Mapping[str, object]) -> list[str]:
@@ -303,7 +314,8 @@ def _safetensors_model(folder: Folder, copy_of: _CopyOf) -> ModelFiles | None:
         weights = mistral
     else:
         return None
-    return ModelFiles(address=folder.address, weights=weights, facts=facts_of_config(folder), mistral_weights=mistral)
+    facts = _facts_if_reachable(partial(facts_of_config, folder))
+    return ModelFiles(address=folder.address, weights=weights, facts=facts, mistral_weights=mistral)
 
 
 def _refuse_adapter(folder: Folder, download: str) -> None:

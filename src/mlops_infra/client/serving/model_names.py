@@ -24,6 +24,7 @@ def with_names(recipe: Recipe, endpoint: str, running: Json | None) -> Recipe:
     """Adds the endpoint's name and those of its Deployment. They are no part of what makes a version a new one."""
     if not recipe.weights:
         return recipe
+    model = recipe.weights.name
     earlier = _names_of(running["spec"]["template"]) if running else []
     del earlier[_KEPT:-_KEPT]
     if earlier:
@@ -31,7 +32,7 @@ def with_names(recipe: Recipe, endpoint: str, running: Json | None) -> Recipe:
     own, command = split_off(recipe.command, NAMES_OPTION)
     if not own:
         return recipe
-    names = dict.fromkeys([*own, recipe.weights.name, endpoint, *earlier])
+    names = dict.fromkeys([*own, model, endpoint, *earlier])
     return replace(recipe, command=[*command, NAMES_OPTION, *names])
 
 

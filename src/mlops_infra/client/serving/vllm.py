@@ -9,10 +9,12 @@ from mlops_infra.client.serving.engine_words import has_option
 from mlops_infra.client.serving.model_facts import Facts
 from mlops_infra.client.serving.model_files import ModelFiles
 from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, RERANK, TRANSCRIPTIONS
 
 VLLM = "docker.io/vllm/vllm-openai:v0.33.0"
 NAMES_OPTION = "--served-model-name"
+_MEDIA_OPTION = "--allowed-media-domains"
 _TOOL_PARSERS = (
     ("gpt_oss", "", "openai"),
     ("gemma4", "<|tool_call>", "gemma4"),
@@ -44,12 +46,13 @@ _VARIABLES = {
 }
 
 
-def with_vllm(recipe: Recipe, files: ModelFiles, words: Sequence[str], say: Callable[[str], None]) -> Recipe:
+def with_vllm(
+    recipe: Recipe, files: ModelFiles, words: Sequence[str], say: Callable[[str], None], running: Json | None
+) -> Recipe:
     command = ["vllm", "serve", files.folder, NAMES_OPTION, files.name, "--max-model-len", "auto"]
     command += ["--tensor-parallel-size", str(recipe.gpus)]
-    if not has_option(words, "--allowed-media-domains"):
-        # Otherwise a caller's image URL could reach any address in the cluster. An empty list allows all hosts.
-        command += ["--allowed-media-domains", "none.invalid"]
+    if not has_option(words, _MEDIA_OPTION):
+        command += _media_options(files.facts, running, say)
     if files.facts.path not in (EMBEDDINGS, RERANK, TRANSCRIPTIONS):
         command += _parser_options(files, words, say)
     return replace(recipe, command=command, image=recipe.image or VLLM, env=_VARIABLES | recipe.env)
@@ -64,6 +67,19 @@ def can_split(facts: Facts, gpus: int) -> bool:
     """Each GPU gets as many attention heads as the others. Key-value heads are divided too, or else repeated."""
     cached = facts.key_value_heads
     return facts.heads % gpus == 0 and (cached % gpus == 0 or gpus % cached == 0)
+
+
+def _media_options(facts: Facts, running: Json | None, say: Callable[[str], None]) -> list[str]:
+    """Keeps a caller's URLs from reaching addresses in the cluster, unless callers may already depend on URLs."""
+    advice = f"To name the allowed hosts, add: -- {_MEDIA_OPTION} HOST"
+    may_read_media = facts.reads_media or facts.why_unread
+    if running and not has_option(running["spec"]["template"]["spec"]["containers"][0]["command"], _MEDIA_OPTION):
+        if may_read_media:
+            say(f"warning: vLLM fetches any media URL of a caller, also inside the cluster. {advice}")
+        return []
+    if may_read_media:
+        say(f"vLLM takes images and other media as `data:` URLs, and fetches them from no host. {advice}")
+    return [_MEDIA_OPTION, "none.invalid"]  # An empty list allows all hosts.
 
 
 def _parser_options(files: ModelFiles, words: Sequence[str], say: Callable[[str], None]) -> list[str]:
