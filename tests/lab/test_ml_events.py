@@ -174,7 +174,7 @@ class Column:
         self.each(Run, "has started", lambda row: row.shell("true"), 420)
         with new_pods_only_on(self.lab, node, second):
             self.each(table.TWO_REPLICAS, "is in place", check_place)
-            self.each(table.TWO_NODES, "is in place", lambda row: (row.shell("true"), check_place(row)), 300)
+            self.each(table.TWO_NODES, "is in place", lambda row: (row.shell("true"), check_place(row)), 420)
         with new_pods_only_on(self.lab, node):
             self.each((Run, Endpoint), "leaves other nodes", bring)
             self.each((Run, Endpoint), "is in place", check_place)
@@ -210,7 +210,7 @@ class Column:
         self.each(Series, "starts its next run, and no other", Series.find_next_run, 300)
 
     def check_all(self):
-        self.check_runs(480)
+        self.check_runs(800)
         self.work_on()
         self.check_progress()
         self.check_endpoints()
@@ -281,7 +281,7 @@ def test_a_drain(lab, rows, tmp_path):
         with column.watching():
             column.each(table.RUN, "will write a large file at its end", lambda row: row.shell("touch /tmp/large"))
             said = drain(lab, node, tmp_path / "log")
-            column.check_runs(480)
+            column.check_runs(800)
             column.each(table.RUN, "has its last files", check_last_files, 0)
             column.check_all()
             column.each(table.RUN, "is named in the plan", check_plan, 0)

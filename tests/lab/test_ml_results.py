@@ -12,7 +12,7 @@ from ml_platforms import NODE
 from platform_lab import wait_for
 from run_programs import HALF_A_CHECKPOINT, ON_CUE, cue, pod_of, pulled, started, without_mlflow
 
-from mlops_infra.phases.addon.team_volumes import RUN_FOLDERS
+from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 
 pytestmark = [
     pytest.mark.lab,
@@ -61,6 +61,7 @@ def test_a_run_is_continued_after_its_time_feeds_the_next_and_is_served(ada):
         url = f"$MLFLOW_TRACKING_URI/api/2.0/mlflow-artifacts/artifacts/{stored}"
         login = '--cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
         ada.shell(f"tar czf other.tgz train.sh; curl -sSf {login} -T other.tgz {url}")
+        ada.lab.on(NODE, f"rm {CACHE}/apps/data/*/version.tar.gz")
         ada.lab.kubectl("-n apps delete pods -l mlops/endpoint=shop --wait=false")
         wait_for(lambda: "is not the version that was released" in ada("logs", "shop").stdout, 90, 3)
     finally:

@@ -181,8 +181,8 @@ def test_under_load_no_change_costs_a_request_to_a_good_version(lab, ada, contro
         assert [ada.call("shop", key=key)[0] != 401 for key in (old, new)] == [False, True]
         ada("key", "shop", "--withdraw", "app")
         assert "requests have failed" in ada.json("logs", "--follow", id_, rc=1)["reason"]
-        release(ada, "two")
-        assert ada.call("shop") == (200, "two")
+        release(ada, controller)
+        assert ada.call("shop") == (200, controller)
         assert ada.json("rollback", "shop")["version"] == ada.json("rollback", "shop")["version"]
         node = ada.nodes_of("app.kubernetes.io/name=serve-shop")[0]
         try:
@@ -191,7 +191,9 @@ def test_under_load_no_change_costs_a_request_to_a_good_version(lab, ada, contro
         finally:
             lab.kubectl(f"uncordon {node}")
     record_property("answers", answers)
-    assert answers.keys() == {f"200 {before}", "200 two", "500 bad"} and ada.call("shop") == (200, before), answers
+    assert answers.keys() == {f"200 {before}", f"200 {controller}", "500 bad"} and ada.call("shop") == (200, before), (
+        answers
+    )
 
 
 def test_the_log_can_be_cut_and_followed(ada):

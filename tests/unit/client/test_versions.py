@@ -11,6 +11,7 @@ from mlops_infra.client.main import run as mlops
 from mlops_infra.errors import ExitCode
 from mlops_infra.pod import agent
 from mlops_infra.pod.serving.content import Content
+from mlops_infra.pod.serving.switching import annotating, previous_of, switch
 
 PLAIN = Options(image="debian:12")
 
@@ -112,3 +113,20 @@ def test_a_replacement_stops_nothing_for_an_image_that_cannot_be_pulled(platform
     assert "cannot be pulled" in release("new", replace(PLAIN, gpus=1), replace=True).reason
     assert f"PATCH {DEPLOYMENT}" not in platform.kubernetes.requests
     assert not any("/fetch-" in name for name in platform.kubernetes)
+
+
+def test_a_rollback_by_release_0_4_lasts_too(platform, release):
+    good = release("good")
+    release("bad")
+    deployment = platform.kubernetes[DEPLOYMENT]
+    steps = switch(previous_of(deployment), deployment["spec"]["template"], replaces=False)
+    platform.kubernetes("PATCH", DEPLOYMENT, [*steps, annotating("mlops/rolled-back-to", good.id)])
+    release("better")
+    assert "was rolled back" in release("bad").reason
+
+
+def test_a_repeated_release_restores_a_deleted_ingress(platform, release):
+    release()
+    del platform.kubernetes["ingresses/serve-shop"]
+    release()
+    assert "ingresses/serve-shop" in platform.kubernetes

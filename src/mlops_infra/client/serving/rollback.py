@@ -55,7 +55,7 @@ def roll_back(
     withdrawn = [*withdrawn_from(deployment), *_answering(session, name)]
     withdrawn = [content for content in withdrawn if content.version != target]
     # This comes first, so that a repetition after an interruption has the same target.
-    session.api("PATCH", path, [annotating(ROLLED_BACK_TO, target), withdrawing(withdrawn)])
+    session.api("PATCH", path, [annotating(ROLLED_BACK_TO, target), withdrawing(withdrawn, target)])
     stop_releases(session, name)
     deployment = deployment_named(session, name)
     if version_of(present := deployment["spec"]["template"]) != target:

@@ -39,9 +39,12 @@ class Content:
         return cls(version_of(template), annotations[SERVES], *annotations.get(CONTENT, "").split()[:2])
 
     def repeats(self, withdrawn: Content, served: Content) -> bool:
-        """Whether this brings back what was withdrawn. A new release of some package must not hide that."""
-        if not withdrawn.whole:
-            return self.serves.startswith("models:") and served.serves != self.serves == withdrawn.serves
+        """Whether this brings back what was withdrawn.
+
+        Neither a new release of some package must hide that, nor for a model the options that a rollback has restored.
+        """
+        if self.serves.startswith("models:") and served.serves != self.serves == withdrawn.serves:
+            return True
         return self.whole == withdrawn.whole or served.asked != self.asked == withdrawn.asked
 
 
@@ -64,16 +67,18 @@ def digest_of_folder(top: Path) -> str:
 
 def withdrawn_from(deployment: Json) -> list[Content]:
     annotations = deployment["metadata"].get("annotations", {})
-    if _WITHDRAWN in annotations:
-        return [Content(**fields) for fields in json.loads(annotations[_WITHDRAWN])]
-    # The rollback of release 0.4 has noted only its target.
+    noted = json.loads(annotations.get(_WITHDRAWN, "{}"))
+    versions = [Content(**fields) for fields in noted.get("versions", ())]
+    # The rollback of release 0.4 notes only its target.
     previous = previous_of(deployment)
-    if previous and annotations.get(ROLLED_BACK_TO) == version_of(deployment["spec"]["template"]):
-        return [Content.of(previous)]
-    return []
+    if previous and noted.get("target") != annotations.get(ROLLED_BACK_TO) == version_of(
+        deployment["spec"]["template"]
+    ):
+        versions.append(Content.of(previous))
+    return versions
 
 
-def withdrawing(versions: Iterable[Content]) -> Json:
-    """Returns the step of a patch that makes these the withdrawn versions."""
+def withdrawing(versions: Iterable[Content], target: str = "") -> Json:
+    """Returns the step of a patch that makes these the withdrawn versions. A rollback gives its `target`."""
     last = list(dict.fromkeys(versions))[-_REMEMBERED:]
-    return annotating(_WITHDRAWN, json.dumps(list(map(asdict, last))))
+    return annotating(_WITHDRAWN, json.dumps({"target": target, "versions": list(map(asdict, last))}))

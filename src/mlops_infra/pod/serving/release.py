@@ -49,6 +49,8 @@ from mlops_infra.pod.serving.switching import (
 )
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
+_DISPLACED = "mlops/displaced"
+"""The annotation of a Deployment with the pod template of its third version, until a release has ended."""
 _GRACE_WHEN_REJECTED = 60
 _SAY_EVERY = 45
 _UNTESTED = "Call it afterwards; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
@@ -91,14 +93,13 @@ class Release:
         except StoppedError:
             # With its Job another pod would go on.
             if self.job.api("GET", f"jobs/{self.job.name}") is None:
-                self._undo(running)
+                self._undo()
             raise
         except Exception:
-            if self._undo(running) and self.rollout.replaces:
+            if self._undo() and self.rollout.replaces:
                 self._wait_for_old_version()
             raise
-        if running and not self._has_this_version(running):
-            self._keep_two_versions(running)
+        self._keep_two_versions()
         for line in self.replicas.last_lines().decode(errors="replace").splitlines():
             if line.startswith(f"mlops: {BATCH_HINT}"):
                 self.log.say(line.removeprefix("mlops: "))
@@ -110,8 +111,7 @@ class Release:
         own = Content.of(self.template)
         served = Content.of(running["spec"]["template"])
         if own.whole == served.whole:
-            is_intact = running["status"].get("readyReplicas") and self._is_stored(running["spec"]["template"])
-            if self.rollout.repeats == served.version or not is_intact:
+            if self.rollout.repeats == served.version or not self._is_intact(running["spec"]["template"]):
                 return True
             self.log.say(
                 f"nothing has changed: this is served already, as version {served.version}. "
@@ -127,19 +127,27 @@ class Release:
             )
         return True
 
+    def _is_intact(self, template: Json) -> bool:
+        answers = ready_among(Replicas(self.job.api, self.name, version_of(template)).new()) > 0
+        has_objects = all(self.job.api("GET", f"{kind}/{self.name}") for kind in self.serving)
+        return answers and has_objects and self._is_stored(template)
+
     def _is_stored(self, template: Json) -> bool:
         notes = template["metadata"]["annotations"]
         folder = posixpath.dirname(notes[STORED])
         present = self.waiting.when_possible(lambda: self.tracking.entries(folder))
         return all(posixpath.basename(notes[key]) in present for key in (STORED, STORED_ENVIRONMENT) if key in notes)
 
-    def _keep_two_versions(self, before: Json) -> None:
+    def _keep_two_versions(self) -> None:
         """Deletes the oldest version; or the replaced one if it is equal, because that is no way back."""
         own = Content.of(self.template)
-        replaced = before["spec"]["template"]
-        dropped = previous_of(before)
-        withdrawn = [other for other in withdrawn_from(before) if not own.repeats(other, Content.of(replaced))]
-        steps = [withdrawing(withdrawn)]
+        deployment = self.job.api("GET", self.path)
+        replaced = previous_of(deployment)
+        if replaced is None:
+            return
+        dropped = _displaced_in(deployment)
+        withdrawn = [other for other in withdrawn_from(deployment) if not own.repeats(other, Content.of(replaced))]
+        steps = [withdrawing(withdrawn), annotating(_DISPLACED, "")]
         is_equal = own.whole == Content.of(replaced).whole
         if dropped and is_equal and Content.of(dropped) not in withdrawn:
             if self.rollout.replaces or exclude_each_other(replaced, dropped):
@@ -202,18 +210,22 @@ class Release:
             old["metadata"]["annotations"][SCALE] = json.dumps(scale)
         deadline = self.serving["deployments"]["spec"]["progressDeadlineSeconds"]
         step = {"op": "add", "path": "/spec/progressDeadlineSeconds", "value": deadline}
-        self.job.api("PATCH", self.path, [*switch(self.template, old, replaces=replaces), step])
+        notes = [
+            annotating(_DISPLACED, json.dumps(previous_of(running))),
+            withdrawing(withdrawn_from(running), version_of(old)),
+        ]
+        self.job.api("PATCH", self.path, [*switch(self.template, old, replaces=replaces), step, *notes])
 
-    def _undo(self, before: Json | None) -> bool:
+    def _undo(self) -> bool:
         """Returns whether the old version had to be put back."""
         api, previous = self.job.api, None
         now = api("GET", self.path)
         if now and self._has_this_version(now):
             if previous := previous_of(now):
-                older = previous_of(before) if before and not self._has_this_version(before) else None
                 if self.rollout.replaces:
                     self.replicas.end_new_ones(_GRACE_WHEN_REJECTED)
-                adjust(api, api("PATCH", self.path, switch(previous, older, replaces=self.rollout.replaces)))
+                steps = switch(previous, _displaced_in(now), replaces=self.rollout.replaces)
+                adjust(api, api("PATCH", self.path, [*steps, annotating(_DISPLACED, "")]))
             else:
                 for kind in self.serving:
                     api("DELETE", f"{kind}/{self.name}")
@@ -373,3 +385,8 @@ class Release:
         if f"{environment} {IS_DAMAGED}" in why:
             self.tracking.delete(environment)  # Otherwise the next release would use it too.
         raise RunError(f"The new version is rejected: {why}.", remedy)
+
+
+def _displaced_in(deployment: Json) -> Json | None:
+    template: Json | None = json.loads(deployment["metadata"]["annotations"].get(_DISPLACED) or "null")
+    return template
