@@ -162,7 +162,14 @@ class Agent:
         release = Release(rollout, self.job, self.tracking, self.waiting, self.log)
         urls = [url for url in self.recipe.data.values() if not weights or url != weights.url]
         data = self.waiting.when_possible(lambda: digest_of_data(urls, os.environ))
-        release.roll_out(self.installed or Installed({}), files + data, is_model=bool(self.recipe.model))
+        if copies:
+            self.waiting.when_possible(copies.keep_copy)
+        try:
+            release.roll_out(self.installed or Installed({}), files + data, is_model=bool(self.recipe.model))
+        except RunError:
+            if copies:
+                copies.drop_rejected(deployment)
+            raise
         if copies:
             copies.delete_displaced(deployment)
 
