@@ -127,7 +127,7 @@ def test_the_pod_learns_every_archive_that_kubernetes_names(monkeypatch):
     planned = collect.Collect().plan(platform)
     done = collect.Collect().apply(platform, SimpleNamespace(note=str), planned)
     served = tuple(f"12/versions/{name}.tar.gz" for name in ("last", "next", "now"))
-    assert commands == [("plan-sweep", *served, "a" * 32), ("sweep", *served, "a" * 32)]
+    assert commands == [(command, *served, "a" * 32, "all-environments") for command in ("plan-sweep", "sweep")]
     assert garbage_text(planned, PLAIN).splitlines()[1:] == ["  2 served versions that no endpoint refers to (2.0 KiB)"]
     assert "Freed 2.0 KiB" in collected_text(done, PLAIN) and "experiment 3: away" in collected_text(done, PLAIN)
     shape = {"deleted": deleted, "freed_bytes": 2048, "problems": ["experiment 3: away"], "restored": []}

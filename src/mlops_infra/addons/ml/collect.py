@@ -11,6 +11,7 @@ from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
+from mlops_infra.pod.common.store_needs import needed_archives
 
 __all__ = ["Amount", "Collect", "Collected", "Garbage"]
 
@@ -70,7 +71,9 @@ class Collect(PlatformChange[Garbage, Collected]):
 
 def _ask(admin: StoreAdmin, command: str) -> Garbage:
     """Runs a command of programs/server/admin.py with the archives and the runs that are in use now."""
-    in_use = sorted({name for need in all_needs(admin) for name in (*need.archives, *need.runs, *need.resumed)})
+    needs = all_needs(admin)
+    runs = {run for need in needs for run in (*need.runs, *need.resumed)}
+    in_use = sorted(runs.union(needed_archives(needs)))
     said = admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *in_use, deadline=LONGEST)
     try:
         report = json.loads(said.splitlines()[-1])

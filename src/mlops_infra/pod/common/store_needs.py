@@ -16,6 +16,8 @@ from mlops_infra.pod.common.notes import read_notes
 from mlops_infra.pod.common.web import Json
 
 RECIPE = "mlops.json"
+ALL_ENVIRONMENTS = "all-environments"
+"""Among the paths of archives, it stands for all shared archives of packages."""
 UNFINISHED_PODS = "status.phase!=Succeeded,status.phase!=Failed"
 _ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
 _IN_OUTPUTS = re.compile(r"/([0-9a-f]{32})/(?:artifacts/)?outputs(?:/|$)")
@@ -85,6 +87,13 @@ class Need:
     def in_bucket(self, paths: Sequence[str], teams: Collection[str]) -> list[str]:
         root = f"workspaces/{self.namespace}/" if self.namespace in teams else ""
         return [path if path.startswith("workspaces/") else root + path for path in paths]
+
+
+def needed_archives(needs: Sequence[Need]) -> list[str]:
+    paths = [path for need in needs for path in need.archives]
+    if any(need.kind == "run" and need.archives for need in needs):
+        paths.append(ALL_ENVIRONMENTS)  # A release under way may have chosen any of them.
+    return paths
 
 
 def run_in(path: str) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.protected import location_of
-from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.pod.common.store_needs import ALL_ENVIRONMENTS, Need, needed_archives
 from mlops_infra.pod.snapshots.snapshot import LIST_SUFFIX, FormatError, Snapshot
 
 SPARED_SECONDS = 86400
@@ -41,20 +41,24 @@ def unused_code(bucket: Bucket, folder: str, tags: Callable[[str], Iterable[str]
     return sorted(unused.values(), key=lambda item: not item.path.endswith(LIST_SUFFIX))
 
 
-def unused_versions(bucket: Bucket, folder: str, served: Iterable[str], now: float) -> list[Object]:
+def unused_versions(bucket: Bucket, folder: str, served: Sequence[str], now: float) -> list[Object]:
     """Returns the archives of an experiment that are not among these paths. Raises if a read fails."""
     named = _without_workspaces(served)
     archives = (item for item in bucket.files(f"{folder}/versions") if _VERSION.fullmatch(item.path.rpartition("/")[2]))
+    if ALL_ENVIRONMENTS in served:
+        archives = (item for item in archives if not _is_environment(item))
     return [item for item in archives if _is_old(item, now) and location_of(item.path).rest not in named]
 
 
 def unused_environments(bucket: Bucket, needs: Sequence[Need], now: float) -> list[Object]:
     """Returns the shared archives of packages that no kept version has. Raises if a read fails."""
-    if any(need.kind == "run" and need.archives for need in needs):
-        return []  # A release under way may have chosen any of them.
-    served = [path for need in needs for path in need.archives]
+    served = needed_archives(needs)
     unused = (item for folder in experiment_folders(bucket) for item in unused_versions(bucket, folder, served, now))
-    return [item for item in unused if "/versions/env-" in item.path]
+    return [item for item in unused if _is_environment(item)]
+
+
+def _is_environment(item: Object) -> bool:
+    return "/versions/env-" in item.path
 
 
 def _is_old(item: Object, now: float) -> bool:
