@@ -71,3 +71,13 @@ def test_files_beyond_the_quota_wait_and_hold_their_node_until_room_is_freed(lab
     assert "--allow-result-loss" not in lab.run("--lab", "workers", "remove", node).stderr
     ada("rm", "--yes", second)
     until_left(ada, 60, 64)
+
+
+def test_a_sweep_fails_if_the_files_of_its_run_do_not_fit(ada):
+    sweep = ada(
+        "run", "--each=size=90M", "--cpus=0.05", "--", "sh", "-c", "head -c {size} /dev/urandom >outputs/a", rc=1
+    )
+    assert "storage is full" in sweep.stdout + sweep.stderr, sweep
+    (waiting,) = ada.json("ps")["runs"]
+    ada("rm", "--yes", "--unsaved", waiting["id"])
+    wait_for(lambda: not ada.json("ps")["runs"], 120, 4)
