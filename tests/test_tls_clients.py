@@ -124,7 +124,7 @@ def by_pod_bucket(url, _):
 
 
 def by_weights(url, _):
-    with weights._open(url, 0) as answer:
+    with weights._open(url, 0, 100) as answer:
         return answer.read()
 
 

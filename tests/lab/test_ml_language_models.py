@@ -32,7 +32,12 @@ pytestmark = [
         "client/serving/language_models.py",
         "client/serving/model_files.py",
         "pod/node_cache/weights.py",
+        "client/serving/engine_words.py",
+        "client/serving/gguf_header.py",
         "client/serving/llama_cpp.py",
+        "client/serving/model_facts.py",
+        "client/serving/model_names.py",
+        "client/serving/vllm.py",
         "pod/serving/first_request.py",
     ),
 ]

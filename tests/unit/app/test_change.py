@@ -83,6 +83,7 @@ RUN_SCRIPTS = {
     "mlops_infra.app.volumes.restic": "snapshots at the destinations; restored data for the kinds of change above",
     "mlops_infra.app.restore.restore_preflight": "nothing",
     "mlops_infra.app.restore.restore_key": "nothing",
+    "mlops_infra.app.restore.endpoint_callers": "nothing",
     "mlops_infra.app.backup.shared_key": "the public key of the site",
     "mlops_infra.app.doctor.support_bundle": "nothing",
     "mlops_infra.app.logs.from_hosts": "nothing",

@@ -9,6 +9,9 @@ from mlops_infra.pod.install import stored_environment
 from mlops_infra.pod.serving import archives
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
+# Debian 12's Python lacks the filters of tarfile, which that of the pods has.
+pytestmark = pytest.mark.tools
+
 LIBRARY = "environment/lib/python3.12/site-packages"
 
 

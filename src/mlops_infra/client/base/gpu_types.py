@@ -15,7 +15,7 @@ from mlops_infra.pod.common.web import Json
 
 WHOLE, SHARED = "nvidia.com/gpu", "nvidia.com/gpu.shared"
 _HOST_NAME = "kubernetes.io/hostname"
-_TIME_SLICED = "shared"
+TIME_SLICED = "shared"
 """The type in --gpus that stands for the resource SHARED."""
 Used = Mapping[str, Mapping[str, str | int | Decimal]]
 """The requests of the pods on each node."""
@@ -81,14 +81,14 @@ def gpu_types(nodes: Sequence[Node], used: Used | None) -> list[GpuType]:
 def choose_gpus(recipe: Recipe, types: Sequence[GpuType]) -> Gpus:
     """Returns how to ask for the GPUs of a recipe. Raises InfraError if no node has their type."""
     # Whole GPUs, unless the platform has only shared ones.
-    shared = recipe.gpu_type == _TIME_SLICED or (bool(types) and all(kind.shared for kind in types))
+    shared = recipe.gpu_type == TIME_SLICED or (bool(types) and all(kind.shared for kind in types))
     resource = SHARED if shared else WHOLE
     if not (recipe.gpus and recipe.gpu_type):
         return Gpus(resource)
     fitting = [kind for kind in types if kind.shared == shared and fits(recipe.gpu_type, kind)]
     if not fitting:
         raise _no_such_type(recipe.gpu_type, types)
-    if recipe.gpu_type == _TIME_SLICED:
+    if recipe.gpu_type == TIME_SLICED:
         return Gpus(resource)
     # The copies of a training wait for each other, so they get one type: a free one, and the smallest that will do.
     needed = recipe.gpus * recipe.nodes
@@ -100,7 +100,7 @@ def choose_gpus(recipe: Recipe, types: Sequence[GpuType]) -> Gpus:
 
 def fits(wanted: str, kind: GpuType) -> bool:
     """Whether the type in --gpus stands for this one."""
-    if wanted == _TIME_SLICED:
+    if wanted == TIME_SLICED:
         return True
     if size := re.fullmatch(r"(\d+)g(i?b)?", wanted):
         # With gigabytes of 10^9 bytes every GPU has the memory that its data sheet names, also with ECC.
@@ -115,7 +115,7 @@ def _no_such_type(wanted: str, types: Sequence[GpuType]) -> InfraError:
     remedy = "Choose one of these by a word of its name, or by its minimum memory, such as 24G:1."
     if not types:
         remedy = "Leave out --gpus, or ask your administrator to run `mlops-infra doctor`."
-    elif wanted == _TIME_SLICED:
+    elif wanted == TIME_SLICED:
         remedy = "None of these is time-sliced. Ask for a whole one: --gpus 1"
     elif not all(kind.name for kind in types):
         remedy = "Give only a number, or ask your administrator to run `mlops-infra up`, which records the types."

@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from mlops_infra.client.base.gpu_types import GpuType, fits
+from mlops_infra.client.base.gpu_types import TIME_SLICED, GpuType, fits
 from mlops_infra.client.base.run_options import EndpointOptions, Options
 from mlops_infra.client.project.plan import CONDA, with_python
 from mlops_infra.client.project.python import DEFAULT
@@ -152,7 +152,7 @@ def _allowed(recipe: Recipe, types: Sequence[GpuType]) -> list[GpuType]:
 
 def _least_gpu_memory(recipe: Recipe, types: Sequence[GpuType]) -> int:
     """Returns the bytes that a replica has for itself on any of its nodes, or 0 if they are unknown."""
-    if recipe.gpu_type == "shared":
+    if recipe.gpu_type == TIME_SLICED:
         return 0
     sizes = [kind.memory or 0 for kind in _allowed(recipe, types) if not kind.shared]
     return min(sizes, default=0) * 2**20 * recipe.gpus
