@@ -352,3 +352,20 @@ def test_all_copies_restart_from_one_whole_checkpoint(tmp_path, seed):
         else:
             keep(dice.choice(pods).node, store)
         store.capacity = None
+
+
+def test_a_folder_that_no_whole_snapshot_has_is_not_restored_empty(tmp_path):
+    store = StandInStore()
+    board = {}
+    pods = [Pod(tmp_path / f"pod-{rank}", store, rank=rank, size=2, board=board) for rank in range(2)]
+    store.fail(AWAY)
+    for rank, pod in enumerate(pods):
+        pod.write({f"outputs/last/shard-{rank}": "whole"})
+    wait_together(pods, 60)
+    with (pods[0].top / "outputs/last/shard-0").open("w"):
+        pods[0].watch.observe_before_signal()
+    store.fail(None)
+    for pod in pods:
+        pod.finish(Ending.INTERRUPTED)
+    assert not (Pod(tmp_path / "next", store, size=2, born=2).top / "outputs/last").exists()
+    assert ("outputs/last/shard-1", "whole") in fetchable(store, 1)

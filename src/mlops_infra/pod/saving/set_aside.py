@@ -144,9 +144,20 @@ def _set_aside(
     roots_to_keep = (roots & {*changed, *(folder for path in changed for folder in parents_of(path))}) - aside_already
     aside = {path: entry for path, entry in entries.items() if is_below(path, roots_to_keep)}
     entries = with_partial(turned_back(entries, previous, roots), aside, roots_to_keep)
+    entries = _without_emptied_folders(entries, roots, previous)
     sizes = before.packs | copy.snapshot.packs
     packs = {piece.pack: sizes[piece.pack] for entry in entries.values() for piece in entry.pieces}
     return replace(copy, snapshot=replace(copy.snapshot, entries=entries, packs=packs))
+
+
+def _without_emptied_folders(
+    entries: Mapping[str, Entry], roots: Collection[str], previous: Mapping[str, Entry]
+) -> dict[str, Entry]:
+    """Leaves out the new folders whose files are all set aside. A program would take one for a checkpoint."""
+    around = {folder for root in roots for folder in parents_of(root)} - previous.keys()
+    around = {path for path in around & entries.keys() if entries[path].kind == FOLDER and not entries[path].is_partial}
+    filled = {folder for path in whole_entries(entries).keys() - around for folder in parents_of(path)}
+    return {path: entry for path, entry in entries.items() if path not in around or path in filled}
 
 
 def agreed(last: Sequence[Saved], previous: Sequence[Saved]) -> list[Saved]:
