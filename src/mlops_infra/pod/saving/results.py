@@ -16,7 +16,14 @@ from mlops_infra.pod.saving.budget import counted_size, over_budget, within_limi
 from mlops_infra.pod.saving.copying import Copier, Copy, Failures, uses
 from mlops_infra.pod.saving.databases import JOURNALS
 from mlops_infra.pod.saving.scan import Version
-from mlops_infra.pod.saving.set_aside import still_set_aside, turned_back, whole_entries, with_companions, with_partial
+from mlops_infra.pod.saving.set_aside import (
+    still_set_aside,
+    turned_back,
+    whole_entries,
+    with_companions,
+    with_partial,
+    without_emptied_folders,
+)
 from mlops_infra.pod.saving.unfinished import Unfinished, may_belong_together
 from mlops_infra.pod.saving.uploader import UNCHECKED_BYTES, MissingPacksError, Uploader
 from mlops_infra.pod.saving.watch import Observation
@@ -133,7 +140,7 @@ class Results:
             return path not in seen.in_place and may_belong_together(ages[root] - age)
 
         roots = with_companions(ages, draft.entries, previous, goes_with)
-        draft.entries = turned_back(draft.entries, previous, roots)
+        draft.entries = without_emptied_folders(turned_back(draft.entries, previous, roots), roots, previous)
         draft.held_back |= roots
 
     def snapshot_of(self, draft: Draft, seen: Observation) -> Snapshot:

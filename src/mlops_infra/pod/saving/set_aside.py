@@ -144,16 +144,16 @@ def _set_aside(
     roots_to_keep = (roots & {*changed, *(folder for path in changed for folder in parents_of(path))}) - aside_already
     aside = {path: entry for path, entry in entries.items() if is_below(path, roots_to_keep)}
     entries = with_partial(turned_back(entries, previous, roots), aside, roots_to_keep)
-    entries = _without_emptied_folders(entries, roots, previous)
+    entries = without_emptied_folders(entries, roots, previous)
     sizes = before.packs | copy.snapshot.packs
     packs = {piece.pack: sizes[piece.pack] for entry in entries.values() for piece in entry.pieces}
     return replace(copy, snapshot=replace(copy.snapshot, entries=entries, packs=packs))
 
 
-def _without_emptied_folders(
+def without_emptied_folders(
     entries: Mapping[str, Entry], roots: Collection[str], previous: Mapping[str, Entry]
 ) -> dict[str, Entry]:
-    """Leaves out the new folders whose files are all set aside. A program would take one for a checkpoint."""
+    """Leaves out the new folders whose files are all held back. A program would take one for a checkpoint."""
     around = {folder for root in roots for folder in parents_of(root)} - previous.keys()
     around = {path for path in around & entries.keys() if entries[path].kind == FOLDER and not entries[path].is_partial}
     filled = {folder for path in whole_entries(entries).keys() - around for folder in parents_of(path)}
@@ -168,12 +168,27 @@ def agreed(last: Sequence[Saved], previous: Sequence[Saved]) -> list[Saved]:
         entries = copy.snapshot.entries
         roots |= {root for name, root in partial_roots(entries).items() if (name, entries[name]) not in carried}
         roots |= copy.snapshot.lost.keys()
+    roots |= _in_only_some(last, set(map(form_of, roots))) - _checkpoint_folders(previous).keys()
     began = {root: moment for copy in last for root, moment in copy.snapshot.began.items()}
 
     def goes_with(entry: Entry, root: str) -> bool:
         return root not in began or entry.mtime_ns / 1e9 < began[root] + LONGEST_CHECKPOINT
 
     return [_set_aside(copy, previous, roots, goes_with) for copy in last]
+
+
+def _in_only_some(last: Sequence[Saved], series: Collection[tuple[str, str]]) -> set[str]:
+    """Returns the checkpoints of these series that some of their writers lack.
+
+    A copy falls back to its own last snapshot, and while the store was full these may differ between the copies.
+    """
+    folders = [set(_checkpoint_folders([copy])) for copy in last]
+    candidates = {folder for own in folders for folder in own if form_of(folder) in series}
+    found: set[str] = set()
+    for copy, own in zip(last, folders, strict=True):
+        written = set(map(form_of, (*own, *partial_roots(copy.snapshot.entries).values())))
+        found |= {folder for folder in candidates - own if form_of(folder) in written}
+    return found
 
 
 def _checkpoint_folders(saved: Iterable[Saved]) -> dict[str, dict[str, Entry]]:
