@@ -162,11 +162,16 @@ class TestFromBareHosts:
 
 class TestNothingToDo:
     def test_the_second_up_is_one_exchange_a_host_and_changes_nothing(self, lab: PlatformLab) -> None:
-        before = {host: lab.sessions(host) for host in HOSTS}
-        answer = lab.up()
-        opened = {host: lab.sessions(host) - before[host] - 1 for host in HOSTS}
-        assert answer["plan"]["empty"] is True
-        assert not [r for r in answer["results"] if r["changed"]]
+        # While the new pods start, a read of the API can fail. `up` repeats it, with one more exchange on each master.
+        for _ in range(4):
+            before = {host: lab.sessions(host) for host in HOSTS}
+            answer = lab.up()
+            opened = {host: lab.sessions(host) - before[host] - 1 for host in HOSTS}
+            assert answer["plan"]["empty"] is True
+            assert not [r for r in answer["results"] if r["changed"]]
+            if opened != {host: 2 if host.startswith("master") else 1 for host in HOSTS}:
+                break
+            time.sleep(10)
         assert opened == dict.fromkeys(HOSTS, 1)
 
     def test_plan_agrees(self, lab: PlatformLab) -> None:
