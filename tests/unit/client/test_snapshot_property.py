@@ -259,7 +259,12 @@ def save_what_is_left(pods, store):
         assert files <= fetchable(store, rank)
 
 
-SEEDS = [*range(25), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1000, 1500))]
+RARE = (1013, 1302, 1495, 1498)
+"""These seeds reach cases that the first 25 do not."""
+SEEDS = [
+    *range(25),
+    *(pytest.param(seed, marks=() if seed in RARE else pytest.mark.long) for seed in range(1000, 1500)),
+]
 ENDS = ("success", "success", "signal", "kill", "power")
 
 

@@ -230,6 +230,10 @@ def _restart(commit: Commit, previous: list[Saved], known: dict[str, dict[str, E
     """Judges one snapshot. `known` has the checkpoint folders of the earlier ones, and gets those of this one."""
     present = _checkpoint_folders(commit.saved)
     available = present.keys() | _checkpoint_folders(previous).keys()
+    # A folder that an earlier restart has set aside does not show what a whole checkpoint has.
+    for copy in commit.saved:
+        for folder in partial_roots(copy.snapshot.entries).values():
+            known.pop(folder, None)
     known.update(present)
     series = defaultdict(list)
     for folder in sorted(known, key=numbers_in):

@@ -65,9 +65,21 @@ class Unfinished:
         """Returns the paths that keep their previous state while these whole ones wait for the store."""
         if not waiting:
             return set()
-        roots = waiting | self._written_with(waiting & self._previous.keys())
+        roots = waiting | self._progress_files_of(path for path in self._seen.in_place if is_below(path, waiting))
+        roots |= self._written_with(roots & self._previous.keys())
         roots |= self._pointers_to(filter(self._is_in_series, waiting))
         return roots | self._links_into(roots) | self.predecessors_of(roots)
+
+    def _progress_files_of(self, in_place: Iterable[str]) -> set[str]:
+        """Returns the changed small files beside and above these ones, which may say how far they are filled."""
+        folders = {folder for path in in_place for folder in ("", *parents_of(path))}
+        found = set()
+        for path, version in self._seen.changed.items():
+            is_small = version.kind == FILE and version.size < POINTER_SIZE
+            is_saved = path in self._previous and self._previous[path].mtime_ns == version.mtime_ns
+            if is_small and not is_saved and posixpath.dirname(path) in folders:
+                found.add(path)
+        return found
 
     def _is_vouched_for(self, path: str) -> bool:
         marks = [self._seen.changed[f"{folder}/{COMPLETE}"] for folder in self._declared.intersection(parents_of(path))]
@@ -171,7 +183,18 @@ class Unfinished:
                 continue
             if any(self._began(path) <= began + _TOGETHER for began in times):
                 found.add(path)
-        return found
+        return found | self._never_saved_partners(found | (self._previous.keys() & open_files))
+
+    def _never_saved_partners(self, replaced: Iterable[str]) -> set[str]:
+        """Returns the files that were rewritten beside these ones, and whose earlier state no snapshot has caught."""
+        latest = {posixpath.dirname(path): self._began(path) for path in sorted(replaced, key=self._began)}
+        return {
+            path
+            for path in self._seen.rewritten - self._previous.keys()
+            if posixpath.dirname(path) in latest
+            and abs(self._began(path) - latest[posixpath.dirname(path)]) <= _TOGETHER
+            and not self._seen.stays_open(path)
+        }
 
     def _pointers_to(self, folders: Iterable[str]) -> set[str]:
         """Returns the small files beside these folders that were written after them, such as DeepSpeed's `latest`."""

@@ -63,6 +63,8 @@ class Observation:
     """The databases of SQLite that are in use. Their journals are in `changed` only after the program's end."""
     restless: frozenset[str] = frozenset()
     """The files that are written again and again without a pause."""
+    rewritten: frozenset[str] = frozenset()
+    """The files that the program has written more than once."""
 
     def stays_open(self, path: str) -> bool:
         """Whether a file is of use while it is open, and so is saved as it is."""
@@ -164,6 +166,7 @@ class Watch:
         self._just_closed = {path: at for path, at in self._just_closed.items() if now < at + _DYING} | closed_now
         began, last_change = {}, now if closed_now or before.changed.keys() - changed.keys() else before.last_change
         self._streaks = {path: count for path, count in self._streaks.items() if path in changed}
+        rewritten = changed.keys() & before.rewritten
         for path, version in changed.items():
             earlier = before.changed.get(path)
             if earlier == version or (earlier and earlier.kind == version.kind == FOLDER):
@@ -173,6 +176,8 @@ class Watch:
                 began[path] = before.began[path]
             else:
                 began[path] = now
+                if earlier and version.kind == FILE:
+                    rewritten.add(path)
                 is_again = earlier is not None and now < before.began[path] + PAUSE
                 self._streaks[path] = self._streaks.get(path, 0) + 1 if is_again else 1
             if self._streaks.get(path, 0) < _RESTLESS and not (earlier and before.stays_open(path)):
@@ -188,6 +193,7 @@ class Watch:
             in_place=in_place,
             databases=frozenset(databases),
             restless=frozenset(path for path, count in self._streaks.items() if count >= _RESTLESS),
+            rewritten=frozenset(rewritten),
         )
         return self._previous
 
