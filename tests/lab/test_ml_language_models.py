@@ -8,6 +8,7 @@ import json
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from gated_hub import TOKEN, gated_hub
 from ml_platforms import delete_runs
 from ml_site import BRIDGE, DOMAIN, install, series
 from platform_lab import wait_for
+from webhook import Webhook
 from workbench_site import Member
 
 from mlops_infra.client.serving.language_models import CPU_ENGINE
@@ -131,6 +133,12 @@ def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat
         assert ada.call("chat-vision", path, key=key)[0] == 404, path
     wait_for(lambda: series(lab, 'mlops_endpoint_generated_tokens_total{endpoint="chat"} > 0'), 120, 3)
     wait_for(lambda: series(lab, 'mlops_endpoint_requests_total{endpoint="chat",caller="default",code="200"}'), 120, 3)
+    long = {"prompt": "1, 2, 3,", "max_tokens": 100, "ignore_eos": True}
+    for _ in range(4):
+        assert ada.call("chat-vision", "/v1/completions", long, key=key)[0] == 200
+        time.sleep(15)
+    assert series(lab, 'traefik_service_requests_total{service=~".+-serve-chat-serve-chat.+"}'), "as the rule expects"
+    assert not series(lab, 'last_over_time(ALERTS{alertname=~"MlEndpoint.+|Ingress.+"}[1m])'), "none is even pending"
     endless = {"prompt": "1, 2, 3,", "max_tokens": 2000, "ignore_eos": True}
     ada.call("chat-vision", "/v1/completions --max-time 2", endless, key=key)
     ada.until_logged("chat", "cancel task", 15)
@@ -147,6 +155,18 @@ def test_weights_in_s3_are_served_also_when_they_have_gone(lab, ada, chat):
     lab.kubectl("-n vision delete pods -l mlops/endpoint=chat")
     wait_for(lambda: ada.call("chat-vision", "/health", key=ada("key", "chat").stdout.strip())[0] == 200, 240, 3)
     chat("tuned")
+
+
+def test_the_team_is_alerted_when_no_replica_is_ready(lab, tmp_path):
+    webhook = Webhook.start(tmp_path / "alerts", lab.environment, BRIDGE)
+    lab.kubectl("-n vision create quota no-pods --hard=pods=0")
+    try:
+        lab.kubectl("-n vision delete pods -l mlops/endpoint=chat")
+        wait_for(lambda: webhook.has("MlEndpointDown", path="/vision", endpoint="chat"), 400, 3)
+        assert webhook.alerts("/speech") == []
+    finally:
+        lab.kubectl("-n vision delete quota no-pods")
+        webhook.stop()
 
 
 def test_a_model_that_cannot_fit_the_gpus_is_refused(ada):
