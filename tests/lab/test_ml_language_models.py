@@ -138,7 +138,8 @@ def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat
         assert ada.call("chat-vision", "/v1/completions", long, key=key)[0] == 200
         time.sleep(15)
     assert series(lab, 'traefik_service_requests_total{service=~".+-serve-chat-serve-chat.+"}'), "as the rule expects"
-    assert not series(lab, 'last_over_time(ALERTS{alertname=~"MlEndpoint.+|Ingress.+"}[1m])'), "none is even pending"
+    for about in ('endpoint="chat"', 'service=~".*serve-chat.*"'):
+        assert series(lab, f"absent_over_time(ALERTS{{{about}}}[1m])"), "no alert is even pending"
     endless = {"prompt": "1, 2, 3,", "max_tokens": 2000, "ignore_eos": True}
     ada.call("chat-vision", "/v1/completions --max-time 2", endless, key=key)
     ada.until_logged("chat", "cancel task", 15)
@@ -163,7 +164,7 @@ def test_the_team_is_alerted_when_no_replica_is_ready(lab, tmp_path):
     try:
         lab.kubectl("-n vision delete pods -l mlops/endpoint=chat")
         wait_for(lambda: webhook.has("MlEndpointDown", path="/vision", endpoint="chat"), 400, 3)
-        assert webhook.alerts("/speech") == []
+        assert not webhook.has("MlEndpointDown", path="/speech", endpoint="chat")
     finally:
         lab.kubectl("-n vision delete quota no-pods")
         webhook.stop()

@@ -374,3 +374,22 @@ def test_a_folder_that_no_whole_snapshot_has_is_not_restored_empty(tmp_path):
         pod.finish(Ending.INTERRUPTED)
     assert not (Pod(tmp_path / "next", store, size=2, born=2).top / "outputs/last").exists()
     assert ("outputs/last/shard-1", "whole") in fetchable(store, 1)
+
+
+def test_small_results_can_be_fetched_while_a_mapped_file_does_not_fit(tmp_path):
+    store = StandInStore()
+    pod = Pod(tmp_path / "pod", store)
+    store.capacity = 20_000
+    pod.write({ROWS: os.urandom(100_000)})
+    with (pod.top / ROWS).open("r+b") as file, mmap.mmap(file.fileno(), 0):
+        pod.wait(5)
+        pod.write({"progress.json": "7"})
+        pod.wait(60)
+    assert pod.finish() in LACKS_ROOM
+    assert ("progress.json", "7") in fetchable(store)
+    assert "progress.json" not in last_snapshots(store, ARTIFACTS)[0].snapshot.entries
+    store.capacity = None
+    pod.spool.close()
+    assert not keep(pod.node, store)
+    entries = last_snapshots(store, ARTIFACTS)[0].snapshot.entries
+    assert {ROWS, "progress.json"} <= entries.keys() and "progress.json.partial" not in entries

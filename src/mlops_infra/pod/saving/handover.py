@@ -52,6 +52,7 @@ def write_state(results: Results, seen: Observation) -> None:
         "copied": results.copier.copied,
         "pack_sizes": results.copier.pack_sizes,
         "in_place": sorted(seen.in_place),
+        "rewritten": sorted(seen.rewritten),
         "followed": seen.scan.followed,
     }
     with suppress(OSError):
@@ -69,7 +70,10 @@ def write_remains(spool: Spool, remains: Remains) -> None:
         "deleted": seen.deleted,
         "unfinished": sorted(remains.unfinished),
         "in_place": sorted(seen.in_place),
-        "began": {path: seen.began[path] - seen.time for path in remains.unfinished if path in seen.began},
+        "rewritten": sorted(seen.rewritten),
+        "began": {
+            path: seen.began[path] - seen.time for path in seen.began.keys() & {*remains.unfinished, *seen.rewritten}
+        },
         "databases": sorted(seen.databases),
         "left_out": seen.scan.left_out,
         "unreadable": seen.scan.unreadable,
@@ -109,7 +113,12 @@ def read_results(spool: Spool, uploader: Uploader, top: Path) -> tuple[Results, 
     entries = {path: _entry(values) for path, values in state["latest"]["entries"].items()}
     fields = {name: value for name, value in state["latest"].items() if name in vars(Snapshot())}
     latest = replace(Snapshot(**fields), entries=entries, deleted=tuple(state["latest"]["deleted"]))
-    known = Observation(0, Scan(followed=state["followed"]), in_place=frozenset(state["in_place"]))
+    known = Observation(
+        0,
+        Scan(followed=state["followed"]),
+        in_place=frozenset(state["in_place"]),
+        rewritten=frozenset(state.get("rewritten", ())),
+    )
     return Results(project, latest, copier, uploader, spool), known
 
 
@@ -125,6 +134,7 @@ def read_remains(spool: Spool) -> Remains | None:
         changed=_versions(values["changed"]),
         deleted=tuple(values["deleted"]),
         in_place=frozenset(values["in_place"]),
+        rewritten=frozenset(values.get("rewritten", ())),
         databases=frozenset(values["databases"]),
         began=values.get("began", {}),
         ending=Ending[values["ending"]],

@@ -111,12 +111,14 @@ class Results:
         draft = Draft(lost=dict(seen.scan.unreadable))
         rules = self.rules(seen)
         while True:
-            absent = rules.with_companions(draft.waiting) | rules.predecessors_of(draft.lost) | draft.lost.keys()
-            chosen = self._choose(seen, absent | set(unfinished), draft)
+            absent = draft.waiting | rules.predecessors_of(draft.lost) | draft.lost.keys()
+            # What only belongs to a waiting file is stored now, because that one may never fit.
+            held = rules.with_companions(draft.waiting) | set(unfinished)
+            chosen = self._choose(seen, absent | held, draft)
             aside = {
                 path: version
                 for path, version in seen.changed.items()
-                if is_below(path, unfinished) and not is_below(path, absent)
+                if is_below(path, held) and not is_below(path, absent)
             }
             outputs = self.project.outputs
             too_large = over_budget(aside, outputs, self.project.limit - counted_size(chosen, outputs))
@@ -128,7 +130,7 @@ class Results:
         for path in sorted(absent & seen.changed.keys()):
             draft.lost.setdefault(path, draft.obstacle)
         whole = {path: self._entry(path, source) for path, source in chosen.items()}
-        draft.entries = with_partial(whole, {path: self._entry(path, aside[path]) for path in aside}, unfinished)
+        draft.entries = with_partial(whole, {path: self._entry(path, aside[path]) for path in aside}, held)
         return draft
 
     def hold_back(self, draft: Draft, seen: Observation, ages: Mapping[str, float]) -> None:

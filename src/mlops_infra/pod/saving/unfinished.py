@@ -65,8 +65,9 @@ class Unfinished:
         """Returns the paths that keep their previous state while these whole ones wait for the store."""
         if not waiting:
             return set()
-        roots = waiting | self._progress_files_of(path for path in self._seen.in_place if is_below(path, waiting))
-        roots |= self._written_with(roots & self._previous.keys())
+        progress = self._progress_files_of(path for path in self._seen.in_place if is_below(path, waiting))
+        states = {path for path in progress if not self._seen.stays_open(path)}
+        roots = waiting | progress | self._written_with((waiting | states) & self._previous.keys())
         roots |= self._pointers_to(filter(self._is_in_series, waiting))
         return roots | self._links_into(roots) | self.predecessors_of(roots)
 
