@@ -139,7 +139,11 @@ def _set_aside(
         roots, present, previous, lambda path, root: path not in in_place and goes_with(present[path], root)
     )
     # What the copy has set aside itself is newer than the state that it has kept.
-    aside_already = set(partial_roots(entries).values()) - set(partial_roots(before.entries).values())
+    aside_already = {
+        root
+        for name, root in partial_roots(entries).items()
+        if name not in before.entries or entries[name].mtime_ns > before.entries[name].mtime_ns
+    }
     changed = {path for path, entry in entries.items() if entry != previous.get(path)}
     roots_to_keep = (roots & {*changed, *(folder for path in changed for folder in parents_of(path))}) - aside_already
     aside = {path: entry for path, entry in entries.items() if is_below(path, roots_to_keep)}
