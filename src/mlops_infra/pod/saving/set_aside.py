@@ -112,7 +112,9 @@ def with_companions(
         may_belong = neighbours and entry.kind != FOLDER and entry != previous.get(path) and not is_only_a_log(path)
         if may_belong and any(goes_with(path, root) for root in neighbours):
             found.add(path)
-    forms = set(map(form_of, found))
+    # One copy may name only its shard of a new checkpoint, while another has deleted the old checkpoint already.
+    new_folders = {folder for root in roots for folder in parents_of(root)} - previous.keys()
+    forms = set(map(form_of, found | new_folders))
     return found | {path for path in previous.keys() - present.keys() if form_of(path) in forms}
 
 
