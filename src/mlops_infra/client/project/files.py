@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import codecs
 import posixpath
-import re
 import tomllib
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 
+from mlops_infra.client.project.decoding import decode, decode_leniently
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.loading.files import Unreadable, decoded
 from mlops_infra.pod.common.web import Json
 
 
@@ -32,13 +30,12 @@ def scripts_among(tree: Tree, words: Sequence[str], *suffixes: str) -> list[str]
 
 def text_of(tree: Tree, path: PurePosixPath) -> str:
     """Returns nothing for a file that does not exist. Raises ConfigError."""
-    content = tree.files.get(posixpath.normpath(path), b"")
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):  # as `pip freeze >` writes it in PowerShell
-        content = content.decode("utf-16", "replace").encode()
-    try:
-        return re.sub("\r\n?", "\n", decoded(content))
-    except Unreadable as error:
-        raise ConfigError(f"{path} {error}") from None
+    return decode(tree.files.get(posixpath.normpath(path), b""), str(path))
+
+
+def lenient_text_of(tree: Tree, path: PurePosixPath | str) -> str:
+    """Returns the text of a file that is only searched, such as a script; nothing if it does not exist."""
+    return decode_leniently(tree.files.get(posixpath.normpath(path), b""))
 
 
 def table_of(tree: Tree, path: PurePosixPath) -> Json:
