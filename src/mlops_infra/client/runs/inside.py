@@ -25,7 +25,16 @@ from mlops_infra.pod.common.contract import Inside, StoredClient
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.jobs.children import derived_id
 
-PACKAGES = ("typer>=0.29", "kr8s>=0.20", "httpx[socks]>=0.28", "packaging>=24", "ruamel.yaml>=0.18", "cronsim>=2.6")
+PACKAGES = (
+    "typer>=0.29",
+    "kr8s>=0.20",
+    "httpx[socks]>=0.28",
+    "packaging>=24",
+    "ruamel.yaml>=0.18",
+    "cronsim>=2.6",
+    "python-dotenv>=1.0",
+    "poetry-core>=2.0",
+)
 """Those of our dependencies that `mlops` needs inside a run."""
 _PARTS = (
     "*.py",
