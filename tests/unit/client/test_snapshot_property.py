@@ -259,7 +259,7 @@ def save_what_is_left(pods, store):
         assert files <= fetchable(store, rank)
 
 
-RARE = (1013, 1264, 1294, 1302, 1495, 1498)
+RARE = (1013, 1069, 1264, 1294, 1302, 1495, 1498)
 """These seeds reach cases that the first 25 do not."""
 SEEDS = [
     *range(25),

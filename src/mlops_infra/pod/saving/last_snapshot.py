@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from mlops_infra.pod.common.notes import NoRoomError
+from mlops_infra.pod.common.web import unavailable
 from mlops_infra.pod.saving.handover import Remains, forget_folder, write_remains, write_state
 from mlops_infra.pod.saving.results import Results
 from mlops_infra.pod.saving.reuse import offer
@@ -58,10 +59,7 @@ class LastSnapshot:
         results = self.results
         if gives_up:
             results.forget_packs(results.spool.packs().keys() - results.uploader.stored())
-        while True:
-            with suppress(MissingPacksError):
-                snapshot = self._commit(gives_up=gives_up)
-                break
+        snapshot = self._commit_with_missing_packs(gives_up=gives_up)
         if self._stored:
             has_succeeded = self.remains.seen.ending is Ending.SUCCEEDED and not snapshot.lost
             results.uploader.conclude(has_succeeded=has_succeeded)
@@ -71,6 +69,17 @@ class LastSnapshot:
         results.spool.list_file.unlink(missing_ok=True)
         results.spool.keep_only(())
         return snapshot.lost
+
+    def _commit_with_missing_packs(self, *, gives_up: bool) -> Snapshot:
+        """Copies the files of missing packs again, for as long as that makes progress."""
+        missed: set[str] = set()
+        while True:
+            try:
+                return self._commit(gives_up=gives_up)
+            except MissingPacksError as error:
+                if missed.issuperset(error.args[0]):
+                    raise unavailable("the store has lost files that were just uploaded") from None
+                missed.update(error.args[0])
 
     def _commit(self, *, gives_up: bool) -> Snapshot:
         results = self.results

@@ -165,7 +165,7 @@ class Results:
         copier.copied = {
             path: copy for path, copy in copier.copied.items() if path in snapshot.entries or is_below(path, held_back)
         }
-        copier.pack_sizes = {pack: copier.pack_sizes[pack] for pack in self.wanted_packs()}
+        self._forget_unwanted_packs()
 
     def wanted_packs(self) -> set[str]:
         return self.copier.packs() | self.latest.packs.keys()
@@ -191,7 +191,12 @@ class Results:
             self.latest = replace(self.latest, entries=entries, packs=sizes)
             self.copier.pack_sizes |= sizes
         self.copier.forget_packs(packs)
+        self._forget_unwanted_packs()
         self.spool.keep_only(self.copier.pack_sizes)
+
+    def _forget_unwanted_packs(self) -> None:
+        """The uploader may delete them to make room, so a new copy must not count on them."""
+        self.copier.pack_sizes = {pack: self.copier.pack_sizes[pack] for pack in self.wanted_packs()}
 
     def _choose(self, seen: Observation, roots: set[str], draft: Draft) -> dict[str, Entry | Version]:
         """Returns the present state of each path, or below `roots` the previous one."""
