@@ -154,6 +154,8 @@ class Needs:
     """The paths in the project, such as `.venv`, that lead to the environment."""
     creates_venv: bool = False
     """Whether the command creates a virtual environment itself."""
+    as_of: str = ""
+    """The last day, such as 2023-07-24, whose versions of packages are taken."""
 
 
 @dataclass(frozen=True)
@@ -281,7 +283,10 @@ class Recipe:
         return bool(self.client or self.sweep or self.timetable)
 
     def to_json(self) -> str:
-        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
+        values = asdict(self)
+        if self.needs and not self.needs.as_of:
+            del values["needs"]["as_of"]  # Release 0.4 refuses a field that it does not know.
+        return json.dumps({"format": FORMAT, **values}, indent=1)
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Recipe:
