@@ -89,23 +89,33 @@ def test_a_header_wins(read, end):
 @pytest.mark.parametrize(
     ("given", "lines"),
     [
-        ('"^1.2.3"', ["a>=1.2.3,<2"]),
-        ('"^0.2.3"', ["a>=0.2.3,<0.3"]),
-        ('"~1.2.3"', ["a>=1.2.3,<1.3"]),
+        ('"^1.2.3"', ["a>=1.2.3,<2.0.0"]),
+        ('"^0.2.3"', ["a>=0.2.3,<0.3.0"]),
+        ('"~1.2.3"', ["a>=1.2.3,<1.3.0"]),
         ('"2.1+cpu"', ["a==2.1+cpu"]),
         ('">= 1 <3"', ["a>=1,<3"]),
-        ('"^1 || 2.*"', ["a==2.*"]),
+        ('"^1 || 2.*"', ["a>=1,<3"]),
+        ('">=2.1,<3 || ^1.4"', ["a>=2.1,<3"]),
+        ('"^1.2, !=1.5"', ["a>=1.2,<2.0,!=1.5"]),
+        (
+            '{version = "*", python = "<3.9 || >=3.12"}',
+            ['a ; ((python_version < "3.9") or (python_version >= "3.12"))'],
+        ),
         ('{version = "*", extras = ["x"]}', ["a[x]"]),
         ('{version = "1", optional = true}', []),
         (f'{{git = "{URL}", tag = "v1"}}', [f"a @ git+{URL}@v1"]),
         (
             '[{version = "1", python = "<3.11"}, {version = "2", platform = "linux"}]',
-            ["a==1 ; python_version < '3.11'", "a==2 ; sys_platform == 'linux'"],
+            ['a==1 ; (python_version < "3.11")', "a==2 ; sys_platform == 'linux'"],
         ),
     ],
 )
 def test_the_notation_of_poetry(read, given, lines):
     assert read({TOML: f"{TABLE}a = {given}"})[0].packages == lines
+
+
+def test_of_poetrys_alternatives_the_locked_one_is_taken(read):
+    assert read({TOML: TABLE + 'A = "^1 || ^3"', "poetry.lock": PINS})[0].packages == ["A>=1,<2"]
 
 
 @pytest.mark.parametrize(
@@ -142,6 +152,7 @@ def test_the_python(read, files, python):
     ("files", "message"),
     [
         ({TOML: "[project"}, "pyproject.toml is not valid TOML"),
+        ({TOML: TABLE + 'a = "newest"'}, "No version can match `newest`"),
         ({TOML: "project = 1"}, "wrong type"),
         ({TOML: PROJECT + "requires-python = 3.11"}, "not a version range"),
         ({TOML: PROJECT + 'requires-python = "new"'}, "not a version range"),

@@ -7,17 +7,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
-from mlops_infra.client.project.files import table_of, text_of, tool
+from mlops_infra.client.project.conda_exports import for_conda_forge, for_linux, foreign_system
+from mlops_infra.client.project.files import lenient_text_of, table_of, text_of, tool, upwards
 from mlops_infra.client.project.poetry import poetry_lines
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.errors import ConfigError
+from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.pod.common.web import Json
 
 FORGE = "conda-forge"
+PIXI = "pixi:"
+"""The start of a value of --with that names an environment of pixi."""
 _NAMES = ("pixi.toml", "environment.yml", "environment.yaml", "conda.yaml", "conda.yml")
 _OF_ANACONDA = ("defaults", "main", "pkgs/main")
 """The channels at repo.anaconda.com, for which many organisations need a licence."""
-_OF_ANY_ENVIRONMENT = ("pip", "setuptools", "wheel", "certifi")
 _PIXI_TARGETS = ("unix", "linux", "linux-64")
 
 
@@ -32,6 +34,8 @@ class CondaFile:
     pins: list[str] = field(default_factory=list)
     pip_pins: list[str] = field(default_factory=list)
     asks_for_anaconda: bool = False
+    exported_on: str = ""
+    """The system on which it was exported, unless that is Linux."""
 
 
 def name_in(specification: str) -> str:
@@ -41,29 +45,44 @@ def name_in(specification: str) -> str:
 
 def conda_file_in(tree: Tree, folder: PurePosixPath) -> PurePosixPath | None:
     for name in _NAMES:
-        # Other tools have files with these names too.
-        if re.search(r"(?m)^\W*dependencies\W*:|^\[.*dependencies\]", _loosely(tree, folder / name)):
+        if is_conda_file(tree, folder / name):
             return folder / name
     if "tool.pixi.dependencies" in text_of(tree, folder / "pyproject.toml"):
         return folder / "pyproject.toml"
     return None
 
 
-def _loosely(tree: Tree, path: PurePosixPath) -> str:
-    """Returns enough of a text in any encoding to search it. A file that is not used must not stop a run."""
-    return tree.files.get(str(path), b"").replace(b"\0", b"").decode("ascii", "ignore").replace("\r", "\n")
+def is_conda_file(tree: Tree, path: PurePosixPath) -> bool:
+    """Whether a file has conda's packages. Other tools use the same names, even requirements.txt."""
+    text = lenient_text_of(tree, path)
+    if path.suffix in (".txt", ".in"):
+        return bool(re.search(r"(?m)^python=[\d.]+=\w+\s*$", text))
+    return bool(re.search(r"(?m)^\W*dependencies\W*:|^\[.*dependencies\]", text))
 
 
-def read_conda_file(tree: Tree, path: PurePosixPath) -> CondaFile:
-    """Raises ConfigError."""
+def read_conda_file(tree: Tree, path: PurePosixPath, environment: str = "default") -> CondaFile:
+    """Reads a file of conda, or an environment of pixi. Raises InfraError."""
     if path.suffix == ".toml":
-        return _of_pixi(tree, path)
+        return _of_pixi(tree, path, environment)
+    if path.suffix in (".txt", ".in"):
+        return _of_list(str(path), text_of(tree, path))
     return of_environment(str(path), text_of(tree, path))
 
 
 def of_environment(name: str, text: str) -> CondaFile:
     """Reads an environment.yml. Raises ConfigError."""
-    document = _yaml(name, text)
+    return _of_document(name, _yaml(name, text))
+
+
+def _of_list(name: str, text: str) -> CondaFile:
+    """Reads the output of `conda list --export`, in which pip's packages have the build `pypi_0`."""
+    entries = re.sub("#.*", "", text).split()
+    pip = ["==".join(entry.split("=")[:2]) for entry in entries if entry.endswith("=pypi_0")]
+    packages = [entry for entry in entries if not entry.endswith(("=pypi_0", "=dev_0"))]
+    return _of_document(name, {"dependencies": [*packages, {"pip": pip}]})
+
+
+def _of_document(name: str, document: object) -> CondaFile:
     if not isinstance(document, dict) or not isinstance(document.get("dependencies"), list):
         raise ConfigError(f"{name} has no list of `dependencies`")
     named = document.get("channels") or []
@@ -78,8 +97,11 @@ def of_environment(name: str, text: str) -> CondaFile:
         raise ConfigError(f"`channels`, `dependencies` and `pip` in {name} have to be lists of strings")
     asks_for_anaconda = any(channel in _OF_ANACONDA for channel in named)
     pins: list[str] = []
-    if asks_for_anaconda or not named:
-        packages, pins = _for_conda_forge(packages)
+    exported_on = foreign_system(packages, str(document.get("prefix", "")))
+    if exported_on:
+        packages, pins = for_linux(packages)
+    elif asks_for_anaconda or not named:
+        packages, pins = for_conda_forge(packages)
     channels = [channel for channel in named if channel not in (*_OF_ANACONDA, "nodefaults")]
     return CondaFile(
         packages=[entry.removeprefix("defaults::") for entry in packages if entry],
@@ -88,29 +110,8 @@ def of_environment(name: str, text: str) -> CondaFile:
         pins=pins,
         variables={key: str(value) for key, value in (document.get("variables") or {}).items()},
         asks_for_anaconda=asks_for_anaconda,
+        exported_on=exported_on,
     )
-
-
-def _for_conda_forge(packages: list[str]) -> tuple[list[str], list[str]]:
-    """Returns what must hold of a list that `conda env export` may have written, and the versions that are tried first.
-
-    It names the builds of Anaconda, and system libraries in versions that conda-forge may never have had.
-    """
-    needed, pins = [], []
-    for entry in packages:
-        exported = re.fullmatch(r"([\w.-]+)=([\w.+]+)=([\w.]+)", entry)
-        if not exported or re.search("cuda|cpu|cu1", exported[3]):
-            needed.append(entry)
-            continue
-        name, version, build = exported.groups()
-        if name.startswith("_"):
-            continue
-        pins.append(f"{name}={version}")
-        if name in ("python", "cudatoolkit") or (build.startswith("py") and name not in _OF_ANY_ENVIRONMENT):
-            needed.append(f"{name}={'.'.join(version.split('.')[:2])}")
-        elif not name.startswith("lib"):
-            needed.append(name)
-    return needed, pins
 
 
 def _yaml(name: str, text: str) -> object:
@@ -125,21 +126,40 @@ def _yaml(name: str, text: str) -> object:
         raise ConfigError(f"{name} is not valid YAML", details=str(error)) from None
 
 
-def pixi_tables(tree: Tree, path: PurePosixPath) -> list[Json]:
-    """Returns the tables that make up pixi's default environment on Linux. Later ones go before earlier ones."""
-    top = table_of(tree, path)
-    if path.name == "pyproject.toml":
-        top = tool(top, "pixi")
-    default = top.get("environments", {}).get("default", [])
-    features = default if isinstance(default, list) else default.get("features", [])
-    tables = [top, *(top.get("feature", {}).get(name, {}) for name in features)]
+def pixi_manifest(tree: Tree) -> PurePosixPath | None:
+    """Returns the file that pixi would use in the current folder."""
+    paths = (folder / name for folder in upwards(tree.folder) for name in ("pixi.toml", "pyproject.toml"))
+    return next((path for path in paths if _pixi_settings(tree, path)), None)
+
+
+def _pixi_settings(tree: Tree, path: PurePosixPath) -> Json:
+    table = table_of(tree, path)
+    return tool(table, "pixi") if path.name == "pyproject.toml" else table
+
+
+def _pixi_environment(tree: Tree, path: PurePosixPath, name: str) -> Json:
+    environments = {"default": [], **_pixi_settings(tree, path).get("environments", {})}
+    if name not in environments:
+        raise UsageError(f"{path} has no environment `{name}`", remedy=f"Use one of these: {', '.join(environments)}.")
+    given = environments[name]
+    return {"features": given} if isinstance(given, list) else {"features": [], **given}
+
+
+def pixi_tables(tree: Tree, path: PurePosixPath, environment: str) -> list[Json]:
+    """Returns the tables that make up an environment of pixi on Linux. Later ones go before earlier ones."""
+    top = _pixi_settings(tree, path)
+    chosen = _pixi_environment(tree, path, environment)
+    features = [top.get("feature", {}).get(name, {}) for name in chosen["features"]]
+    if chosen.get("no-default-feature"):
+        top = {key: top[key] for key in ("workspace", "project") if key in top}
+    tables = [top, *features]
     return [
         part for table in tables for part in (table, *(table.get("target", {}).get(key, {}) for key in _PIXI_TARGETS))
     ]
 
 
-def _of_pixi(tree: Tree, path: PurePosixPath) -> CondaFile:
-    tables = pixi_tables(tree, path)
+def _of_pixi(tree: Tree, path: PurePosixPath, environment: str) -> CondaFile:
+    tables = pixi_tables(tree, path, environment)
     packages: Json = {}
     pip: Json = {}
     variables, channels = dict[str, str](), list[str]()
@@ -152,8 +172,8 @@ def _of_pixi(tree: Tree, path: PurePosixPath) -> CondaFile:
             channels.append(channel if isinstance(channel, str) else channel["channel"])
     lines = [*(f"--extra-index-url {url}" for url in _pixi_indexes(tables, pip)), *_pixi_lines(pip)]
     if path.name == "pyproject.toml":
-        lines += table_of(tree, path).get("project", {}).get("dependencies", ())
-    pins, pip_pins = _pixi_pins(tree, path.with_name("pixi.lock"))
+        lines += _lines_of_the_project(table_of(tree, path), _pixi_environment(tree, path, environment))
+    pins, pip_pins = _pixi_pins(tree, path.with_name("pixi.lock"), environment)
     # Some workspaces name conda-forge by the address of prefix.dev's copy, which a site's mirror would not stand for.
     channels = [FORGE if channel.rstrip("/").endswith(f"/{FORGE}") else channel for channel in channels]
     return CondaFile(
@@ -164,6 +184,25 @@ def _of_pixi(tree: Tree, path: PurePosixPath) -> CondaFile:
         pins=pins,
         pip_pins=pip_pins,
     )
+
+
+def _lines_of_the_project(table: Json, environment: Json) -> Iterator[str]:
+    """Yields the requirements outside [tool.pixi]. For pixi, each extra and dependency group is a feature."""
+    project = table.get("project", {})
+    if not environment.get("no-default-feature"):
+        yield from project.get("dependencies", ())
+    lists = project.get("optional-dependencies", {}) | table.get("dependency-groups", {})
+    names = list(environment["features"])
+    for name in names:
+        for entry in lists.get(name, ()):
+            if isinstance(entry, dict):
+                included = [entry["include-group"]]
+            elif entry.startswith(f"{project.get('name')}["):
+                included = re.findall(r"[\w.-]+", entry)[1:]
+            else:
+                included = []
+                yield entry
+            names += [other for other in included if other not in names]
 
 
 def _specification(name: str, given: str | Json) -> str:
@@ -189,13 +228,13 @@ def _pixi_lines(packages: Json) -> Iterator[str]:
             yield from poetry_lines({name: given})
 
 
-def _pixi_pins(tree: Tree, path: PurePosixPath) -> tuple[list[str], list[str]]:
-    """Returns the versions of conda's and of pip's packages in the default environment."""
+def _pixi_pins(tree: Tree, path: PurePosixPath, environment: str) -> tuple[list[str], list[str]]:
+    """Returns the versions of conda's and of pip's packages in an environment."""
     # The descriptions of the packages are most of the file.
     document = _yaml(str(path), text_of(tree, path).partition("\npackages:")[0])
     environments = document.get("environments", {}) if isinstance(document, dict) else {}
     pins, pip_pins = [], []
-    for entry in environments.get("default", {}).get("packages", {}).get("linux-64", ()):
+    for entry in environments.get(environment, {}).get("packages", {}).get("linux-64", ()):
         if found := re.search(r"/([^/]+)-([^-/]+)-([^-/]+)\.(conda|tar\.bz2)$", entry.get("conda", "")):
             pins.append(f"{found[1]} =={found[2].replace('%21', '!')} {found[3]}")
         elif found := re.search(r"/(\w+)-(\d[^-/]*)(-[^/]*\.whl|\.tar\.gz)$", entry.get("pypi", "")):

@@ -57,6 +57,8 @@ def plan_environment(
     needs, python = with_python(needs, python, more)
     if python in ("3.10", "3.11") and not needs.preferred:
         needs = replace(needs, preferred=[_OLD_SETUPTOOLS])
+    if not needs.conda:
+        needs = replace(needs, preferred=[*needs.preferred, *source.builds])
     needs = _with_venv(needs, tree, words)
     if imports_from_above(tree, words):
         needs = replace(needs, paths=[tree.folder])

@@ -1,4 +1,4 @@
-"""Which of a project's files names its packages, and whether the project is a package itself."""
+"""Which of a project's files names its packages."""
 
 from __future__ import annotations
 
@@ -8,18 +8,34 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 
-from mlops_infra.client.project import requirements, uv_project
-from mlops_infra.client.project.conda_files import CondaFile, conda_file_in, read_conda_file
-from mlops_infra.client.project.files import path_of, scripts_among, table_of, text_of, toml, tool, upwards
-from mlops_infra.client.project.poetry import poetry_lines, poetry_range
+from mlops_infra.client.project import own_package, requirements, uv_project
+from mlops_infra.client.project.conda_files import (
+    PIXI,
+    CondaFile,
+    conda_file_in,
+    is_conda_file,
+    pixi_manifest,
+    read_conda_file,
+)
+from mlops_infra.client.project.files import (
+    lenient_text_of,
+    path_of,
+    scripts_among,
+    table_of,
+    text_of,
+    toml,
+    tool,
+    upwards,
+)
+from mlops_infra.client.project.other_sources import OtherSources, beside_scripts
+from mlops_infra.client.project.pip_exports import portable_lines
+from mlops_infra.client.project.poetry import poetry_lines, poetry_ranges
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.web import Json
 
 _HEADER = re.compile(r"(?m)^# /// script[ \t]*\n((?:(?:#.*)?\n)+?)# ///[ \t]*$")
-_INSTALLS_ITSELF = re.compile(r"""pip3? install (-\S+ +)*["']?\.(?![\w./-])|setup\.py (install|develop)""")
-_OTHER_FILE = re.compile(r"requirements[^/]*(/[^/]+)?\.txt$|(^|/)(env|conda)[^/]*\.ya?ml$")
 _LIST, _CONDA = (".txt", ".in"), (".yml", ".yaml", "pixi.toml")
 
 
@@ -35,39 +51,56 @@ class Source:
     """The text of a lock file, which names the wheels of its packages."""
     is_declared: bool = True
     """Whether a file names the packages."""
+    builds: Sequence[str] = ()
+    """Pins such as `torch==2.1.0+cu118`, which are taken if the index has them."""
     variables: dict[str, str] = field(default_factory=dict)
     notices: Sequence[str] = ()
 
 
 def find_source(tree: Tree, words: Sequence[str], more: Sequence[str] = ()) -> Source:
     """Returns where the packages of a command come from. `more` are the values of --with. Raises InfraError."""
-    files = [PurePosixPath(path_of(tree, given)) for given in more if _is_file(given)]
+    files = [PurePosixPath(path_of(tree, given)) for given in more if _is_file(tree, given)]
     if missing := [file for file in files if str(file) not in tree.files]:
         raise UsageError(f"--with names {missing[0]}, which is not among the project's files")
     try:
-        source = _first_source(tree, words, [given for given in more if not _is_file(given)], files)
-        lists = [file for file in files if file.suffix in _LIST]
-        folder = PurePosixPath(source.needs.folder)
-        added = [line for file in lists for line in requirements.lines_of(tree, file, folder)]
-        source = replace(source, needs=_with_lines(source.needs, added), is_declared=source.is_declared or bool(lists))
-        return replace(source, notices=[*source.notices, *_passed_over(tree, words, source, files)])
+        source = _first_source(tree, words, [given for given in more if not _is_file(tree, given)], files)
+        for file in files:
+            if _is_for_pip(tree, file):
+                lines = requirements.lines_of(tree, file, PurePosixPath(source.needs.folder))
+                source = _with_list(tree, source, lines, file)
+        if files or source.needs.is_script:
+            return source
+        return replace(source, notices=[*source.notices, *_passed_over(tree, words, source, more)])
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         brief = "A value in a file of dependencies, a lock file or the script's header is missing or has the wrong type"
         raise ConfigError(brief, details=str(error)) from None
 
 
-def _is_file(given: str) -> bool:
+def _is_file(tree: Tree, given: str) -> bool:
     # Some packages have names such as ruamel.yaml.
-    is_conda = given.endswith(_CONDA) and bool(re.search("/|env|conda|pixi", given))
+    is_conda = given.endswith(_CONDA) and bool(
+        re.search("/|env|conda|pixi", given) or path_of(tree, given) in tree.files
+    )
     return (given.endswith(_LIST) or is_conda) and not given.startswith("-") and "://" not in given
 
 
+def _is_for_pip(tree: Tree, file: PurePosixPath) -> bool:
+    return file.suffix in _LIST and not is_conda_file(tree, file)
+
+
 def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: Sequence[PurePosixPath]) -> Source:
-    if of_conda := [file for file in files if file.suffix not in _LIST]:
+    of_conda = [file for file in files if not _is_for_pip(tree, file)]
+    if environments := [given.removeprefix(PIXI) for given in more if given.startswith(PIXI)]:
+        manifest = of_conda[0] if of_conda else pixi_manifest(tree)
+        if manifest is None or manifest.suffix != ".toml":
+            remedy = "Name its file with --with PATH/pixi.toml."
+            raise UsageError(f"No file of pixi is in use for the environment `{environments[-1]}`", remedy=remedy)
+        return _of_conda(tree, manifest, [given for given in more if not given.startswith(PIXI)], environments[-1])
+    if of_conda:
         return _of_conda(tree, of_conda[0], more)
     if source := _of_script(tree, words, more):
         return source
-    for folder in (*upwards(tree.folder), *_beside_scripts(tree, words)):
+    for folder in (*upwards(tree.folder), *beside_scripts(tree, words)):
         source = _of_folder(tree, folder, more)
         # Who names one of pip's files chooses pip.
         file = None if files else conda_file_in(tree, folder)
@@ -76,13 +109,6 @@ def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: 
         if source:
             return source
     return Source(Needs(folder=tree.folder, packages=list(more)), is_declared=False)
-
-
-def _beside_scripts(tree: Tree, words: Sequence[str]) -> list[PurePosixPath]:
-    """Returns the folders between the command's scripts and the current one, the innermost first."""
-    scripts = scripts_among(tree, words, ".py", ".sh", ".ipynb")
-    folders = (folder for script in scripts for folder in PurePosixPath(script).parents)
-    return [folder for folder in dict.fromkeys(folders) if folder not in upwards(tree.folder)]
 
 
 def _goes_first(tree: Tree, file: PurePosixPath, other: Source, more: Sequence[str]) -> bool:
@@ -99,23 +125,36 @@ def _goes_first(tree: Tree, file: PurePosixPath, other: Source, more: Sequence[s
         return False  # It may be a template.
 
 
-def _passed_over(tree: Tree, words: Sequence[str], source: Source, given: Sequence[PurePosixPath]) -> list[str]:
-    """Returns a notice for each file of dependencies that the project's README may mean instead."""
-    if given or source.needs.conda or source.needs.is_script:
-        return []
-    folder = PurePosixPath(source.needs.folder)
-    others = [place / "requirements.txt" for place in _beside_scripts(tree, words) if place != folder]
-    if not source.is_declared:
-        others += (PurePosixPath(name) for name in tree.files if _OTHER_FILE.search(name))
-    if file := conda_file_in(tree, folder):
-        others.append(file)
-    paths = (posixpath.relpath(path, tree.folder) for path in dict.fromkeys(others) if str(path) in tree.files)
-    notices = [
-        f"{path} is not used. To install from it, add --with {path}" for path in paths if "pyproject" not in path
-    ]
-    if not source.is_declared and str(folder / "Pipfile") in tree.files:
-        notices.append("Pipfile is not read. To use it: pipenv requirements >requirements.txt")
-    return notices[:3]
+def _passed_over(tree: Tree, words: Sequence[str], source: Source, more: Sequence[str]) -> list[str]:
+    """Returns a notice for each place with dependencies that the project's README may mean instead, or besides."""
+    declared = "\n".join([*source.lines, *uv_project.versions_in(source.lock)])
+    has_packages = _has_packages(tree, source, more)
+    return OtherSources(
+        tree=tree, words=words, more=more, needs=source.needs, declared=declared, has_packages=has_packages
+    ).notices()
+
+
+def _has_packages(tree: Tree, source: Source, more: Sequence[str]) -> bool:
+    """Whether the file in use names any package, or a build tool may."""
+    needs = source.needs
+    if source.lines or source.lock or needs.conda or needs.options or set(needs.packages) - set(more):
+        return True
+    if needs.source == "pyproject.toml":
+        project = table_of(tree, PurePosixPath(needs.folder, needs.source)).get("project")
+        return not project or "dependencies" in project.get("dynamic", ())
+    return needs.source == "setup.py"
+
+
+def _with_list(tree: Tree, source: Source, lines: Sequence[str], file: PurePosixPath) -> Source:
+    """Returns this source with the requirements of a file, as a run can install them."""
+    portable = portable_lines(tree, [*source.needs.indexes, *lines], file, PurePosixPath(source.needs.folder))
+    return replace(
+        source,
+        needs=_with_lines(source.needs, portable.lines),
+        is_declared=True,
+        builds=[*source.builds, *portable.preferred],
+        notices=list(dict.fromkeys([*source.notices, *portable.notices])),
+    )
 
 
 def _with_lines(needs: Needs, lines: Sequence[str]) -> Needs:
@@ -131,7 +170,7 @@ def _with_lines(needs: Needs, lines: Sequence[str]) -> Needs:
 
 def _of_script(tree: Tree, words: Sequence[str], more: Sequence[str]) -> Source | None:
     for script in scripts_among(tree, words, ".py"):
-        header = _HEADER.search(re.sub("\r\n?", "\n", tree.files[script].decode("utf-8-sig", "replace")))
+        header = _HEADER.search(lenient_text_of(tree, script))
         if not header:
             continue
         table = toml(script, re.sub(r"(?m)^# ?", "", header[1]))
@@ -153,16 +192,18 @@ def _of_folder(tree: Tree, folder: PurePosixPath, more: Sequence[str]) -> Source
     table, listed = table_of(tree, folder / "pyproject.toml"), folder / "requirements.txt"
     project, poetry = table.get("project", {}), dict(tool(table, "poetry").get("dependencies", {}))
     python = poetry.pop("python", "")
-    required = project.get("requires-python") or "||".join(map(poetry_range, re.split(r"\|+", python)))
+    required = project.get("requires-python") or "||".join(poetry_ranges(python))
     if locked := _of_uv_lock(tree, folder, table, more):
         return replace(locked, python_range=locked.python_range or required)
-    is_package, is_listed = _is_package(tree, folder, table), bool(tree.files.get(str(listed), b"").strip())
+    is_package, is_listed = own_package.is_package(tree, folder, table), bool(tree.files.get(str(listed), b"").strip())
     options = uv_project.chosen_options(table, more)
+    lock = text_of(tree, folder / "poetry.lock") + text_of(tree, folder / "pdm.lock")
     needs = Needs(
         folder=str(folder),
         packages=list(more),
         indexes=uv_project.indexes_of(table, options),
         local=["-e ."] if is_package else [],
+        preferred=uv_project.versions_in(lock),
     )
     chosen = replace(needs, packages=_without_choices(more), options=options)
     lines = project.get("dependencies", [])
@@ -170,19 +211,27 @@ def _of_folder(tree: Tree, folder: PurePosixPath, more: Sequence[str]) -> Source
         needs = replace(chosen, source="pyproject.toml")
     elif poetry and not is_listed:
         # Poetry's own build tool tells them only for a package.
-        needs = replace(needs, packages=[*poetry_lines(poetry), *more])
+        needs = replace(needs, packages=[*poetry_lines(poetry, needs.preferred), *more])
     elif is_package and not is_listed:
+        if not options and own_package.has_stub_setup(tree, folder, table):
+            return Source(needs, required, is_declared=own_package.builds_modules(tree, folder))
         needs = replace(chosen, source="pyproject.toml" if "build-system" in table else "setup.py")
     elif str(listed) in tree.files:
-        lines = requirements.lines_of(tree, listed, folder)
-        if requirements.editable_repositories(lines):
-            needs = _with_lines(replace(needs, indexes=[]), lines)
-        else:
-            needs = replace(needs, source=listed.name, indexes=requirements.indexes_among(lines))
+        return _of_requirements(tree, listed, Source(needs, required, lock=lock))
     elif not python:
         return None
-    lock = text_of(tree, folder / "poetry.lock") + text_of(tree, folder / "pdm.lock")
-    return Source(replace(needs, preferred=uv_project.versions_in(lock)), required, lines, lock)
+    return Source(needs, required, lines, lock)
+
+
+def _of_requirements(tree: Tree, file: PurePosixPath, source: Source) -> Source:
+    """Returns this source with a requirements.txt, which uv reads itself unless a line has to change."""
+    if is_conda_file(tree, file):
+        return _of_conda(tree, file, source.needs.packages)
+    lines = requirements.lines_of(tree, file, file.parent)
+    if requirements.editable_repositories(lines) or portable_lines(tree, lines, file, file.parent).lines != lines:
+        return _with_list(tree, source, lines, file)
+    needs = replace(source.needs, source=file.name, indexes=requirements.indexes_among(lines))
+    return replace(source, needs=needs, lines=lines)
 
 
 def _without_choices(more: Sequence[str]) -> list[str]:
@@ -207,7 +256,7 @@ def _of_uv_lock(tree: Tree, folder: PurePosixPath, table: Json, more: Sequence[s
             folder=str(folder),
             packages=packages,
             indexes=indexes,
-            local=["-e ."] if _is_package(tree, folder, table) else [],
+            local=["-e ."] if own_package.is_package(tree, folder, table) else [],
             options=uv_project.chosen_options(table, more, default_groups=["dev"]),
             preferred=uv_project.versions_in(lock),
         )
@@ -229,23 +278,28 @@ def _of_uv_lock(tree: Tree, folder: PurePosixPath, table: Json, more: Sequence[s
     return Source(needs, required[1] if required else "", lock=lock)
 
 
-def _of_conda(tree: Tree, path: PurePosixPath, more: Sequence[str]) -> Source:
-    file, folder = read_conda_file(tree, path), path.parent
+def _of_conda(tree: Tree, path: PurePosixPath, more: Sequence[str], environment: str = "default") -> Source:
+    file = read_conda_file(tree, path, environment)
+    folder = path.parent
     pip = [line.replace("-r file:", "-r ") for line in file.pip]
     pip = requirements.flattened(tree, pip, folder, folder)
     table = table_of(tree, folder / "pyproject.toml")
     needs = Needs(folder=str(folder), packages=list(more))
-    if _is_package(tree, folder, table):
+    if own_package.is_package(tree, folder, table):
         # Its README would install it, and with it its own dependencies.
         own = "pyproject.toml" if table.keys() & {"project", "build-system"} else "setup.py"
         options = uv_project.chosen_options(table, more)
+        if not options and own_package.has_stub_setup(tree, folder, table):
+            # It may be a template that cannot be built, which must not end the resolution.
+            own = ""
         needs = replace(needs, source=own, local=["-e ."], packages=_without_choices(more), options=options)
-    return Source(
-        with_conda_file(_with_lines(needs, pip), file),
+    source = Source(
+        with_conda_file(needs, file),
         table.get("project", {}).get("requires-python", ""),
         variables=file.variables,
         notices=_about(path, file),
     )
+    return _with_list(tree, source, pip, path)
 
 
 def with_conda_file(needs: Needs, file: CondaFile) -> Needs:
@@ -256,38 +310,12 @@ def with_conda_file(needs: Needs, file: CondaFile) -> Needs:
 
 
 def _about(path: PurePosixPath, file: CondaFile) -> list[str]:
+    notices = []
+    if file.exported_on:
+        notices.append(
+            f"{path} looks like an export from {file.exported_on}, so its builds and system libraries are left out, "
+            "and its versions are kept where they fit. `conda env export --from-history` writes a portable file."
+        )
     if file.asks_for_anaconda:
-        return [f"conda-forge takes the place of Anaconda's channel `defaults` in {path}"]
-    return []
-
-
-def _is_package(tree: Tree, folder: PurePosixPath, table: Json) -> bool:
-    """Whether the project itself is installed."""
-    poetry = tool(table, "poetry")
-    for setting in (
-        tool(table, "uv").get("package"),
-        poetry.get("package-mode"),
-        tool(table, "pdm").get("distribution"),
-    ):
-        if setting is not None:
-            return bool(setting)
-
-    def has(*paths: str) -> bool:
-        starts = tuple(f"{folder / path}{end}".lower() for path in paths for end in ("/", ".py"))
-        return any(name.lower().startswith(starts) for name in tree.files)
-
-    if "build-system" not in table:
-        builds = re.search(rb"setuptools|distutils", tree.files.get(str(folder / "setup.py"), b""))
-        if (builds or "project" in table) and _readme_installs_it(tree, folder):
-            return True
-        return bool(builds) and (has("src") or str(folder / "requirements.txt") not in tree.files)
-    if "poetry" in table["build-system"].get("build-backend", "") and "packages" not in poetry:
-        # `poetry init` names a build tool even for a folder of scripts.
-        module = re.sub(r"[-_.]+", "_", (poetry | table.get("project", {})).get("name", ""))
-        return has(module, f"src/{module}")
-    return True
-
-
-def _readme_installs_it(tree: Tree, folder: PurePosixPath) -> bool:
-    names = (str(folder / f"{name}{suffix}") for name in ("README", "INSTALL") for suffix in (".md", ".rst", ""))
-    return any(_INSTALLS_ITSELF.search(tree.files.get(name, b"").decode(errors="replace")) for name in names)
+        notices.append(f"conda-forge takes the place of Anaconda's channel `defaults` in {path}")
+    return notices

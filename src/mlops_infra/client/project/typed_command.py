@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import PurePosixPath
 
-from mlops_infra.client.project.conda_files import pixi_tables
-from mlops_infra.client.project.files import path_of, upwards
+from mlops_infra.client.project.conda_files import PIXI, pixi_manifest, pixi_tables
+from mlops_infra.client.project.files import path_of
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.pod.common.web import Json
@@ -31,6 +31,8 @@ class Command:
     arguments: list[str]
     variables: dict[str, str]
     words: list[str]
+    packages: Sequence[str] = ()
+    """What the command itself chooses, as values of --with."""
 
 
 def understood(typed: Sequence[str], tree: Tree, *, has_own_image: bool) -> Command:
@@ -46,15 +48,19 @@ def understood(typed: Sequence[str], tree: Tree, *, has_own_image: bool) -> Comm
         variables[assignment[1]] = assignment[2]
         del arguments[0]
     _refuse_secrets(variables)
+    packages = []
     if not has_own_image and len(arguments) > 2 and arguments[0] in _RUNNERS and arguments[1] == "run":
-        runner, arguments = arguments[0], _without_options(arguments[0], arguments[2:])
-        if runner == "pixi" and arguments and (line := _pixi_line(tree, arguments)):
-            return _in_a_shell(line, variables, "bash")
+        is_pixi = arguments[0] == "pixi"
+        arguments, environment = _split_options(arguments[2:])
+        if is_pixi and environment:
+            packages.append(PIXI + environment)
+        if is_pixi and arguments and (line := _pixi_line(tree, arguments, environment or "default")):
+            return replace(_in_a_shell(line, variables, "bash"), packages=packages)
     if not arguments:
         raise UsageError(
             f"There is no command to run in `{shlex.join(typed)[:80]}`", remedy="mlops run -- python train.py"
         )
-    return Command(arguments, variables, arguments)
+    return Command(arguments, variables, arguments, packages)
 
 
 def _refuse_secrets(names: Iterable[str]) -> None:
@@ -88,19 +94,21 @@ def _in_a_shell(line: str, variables: dict[str, str], shell: str) -> Command:
     return Command([shell, "-c", line], variables, words)
 
 
-def _without_options(runner: str, words: list[str]) -> list[str]:
-    """Returns the command behind the options of `conda run` and the like."""
+def _split_options(words: list[str]) -> tuple[list[str], str]:
+    """Returns the command behind the options of `conda run` and the like, and the environment that pixi's name."""
+    environment = ""
     while words and words[0].startswith("-"):
-        if runner == "pixi" and words[0].partition("=")[0] in ("-e", "--environment"):
-            raise UsageError("Only pixi's default environment can be installed", remedy=f"Leave out {words[0]}.")
-        words = words[2:] if words[0] in ("-n", "--name", "-p", "--prefix") else words[1:]
-    return words
+        count = 2 if words[0] in ("-n", "--name", "-p", "--prefix", "-e", "--environment") else 1
+        if found := re.fullmatch(r"(?:-e|--environment)[ =]?(.+)", " ".join(words[:count])):
+            environment = found[1]
+        words = words[count:]
+    return words, environment
 
 
-def _pixi_line(tree: Tree, words: Sequence[str]) -> str:
+def _pixi_line(tree: Tree, words: Sequence[str], environment: str) -> str:
     """Returns the line for a task of pixi with further arguments, and nothing for another command."""
     try:
-        if words[0] not in (tasks := _pixi_tasks(tree)):
+        if words[0] not in (tasks := _pixi_tasks(tree, environment)):
             return ""
         line = " ".join((_line_of(words[0], tasks, ()), *map(shlex.quote, words[1:])))
     except (AttributeError, TypeError) as error:
@@ -110,17 +118,14 @@ def _pixi_line(tree: Tree, words: Sequence[str]) -> str:
     return line
 
 
-def _pixi_tasks(tree: Tree) -> Json:
+def _pixi_tasks(tree: Tree, environment: str) -> Json:
     """Returns the tasks by name, each with the folder in which it runs."""
-    for folder in upwards(tree.folder):
-        for name in ("pixi.toml", "pyproject.toml"):
-            tasks = {
-                key: task for table in pixi_tables(tree, folder / name) for key, task in table.get("tasks", {}).items()
-            }
-            if tasks:
-                up = "../" * len(PurePosixPath(tree.folder).relative_to(folder).parts)
-                return {key: _as_table(task) | {"top": up} for key, task in tasks.items()}
-    return {}
+    path = pixi_manifest(tree)
+    if path is None:
+        return {}
+    up = "../" * len(PurePosixPath(tree.folder).relative_to(path.parent).parts)
+    tables = pixi_tables(tree, path, environment)
+    return {key: _as_table(task) | {"top": up} for table in tables for key, task in table.get("tasks", {}).items()}
 
 
 def _as_table(task: str | list[str] | Json) -> Json:

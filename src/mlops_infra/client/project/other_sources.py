@@ -1,0 +1,202 @@
+"""Notices about the places in a project that have dependencies and are not installed from."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import pairwise
+from pathlib import PurePosixPath
+
+from packaging.utils import canonicalize_name
+
+from mlops_infra.client.project import requirements, uv_project
+from mlops_infra.client.project.conda_files import conda_file_in, is_conda_file
+from mlops_infra.client.project.files import lenient_text_of, scripts_among, table_of, tool, upwards
+from mlops_infra.client.project.imports import imports_of, package_of
+from mlops_infra.client.project.own_package import readmes_in
+from mlops_infra.client.project.tree import Tree
+from mlops_infra.pod.common.contract import Needs
+from mlops_infra.pod.common.text import some_of
+
+_LIST = re.compile(r"(requirements?|\breqs)[^/]*(/[^/]+)?\.(txt|in)$", re.IGNORECASE)
+_OF_CONDA = re.compile(r"(^|/)(env|conda)[^/]*(/[^/]+)?\.ya?ml$|^[^/]*\.ya?ml$")
+_DOCKERFILE = re.compile(r"(?i)(^|[/.])(docker|container)file[^/]*$")
+_FOR_DEVELOPERS = re.compile(r"(?i)(?<![a-z])(dev(elop(ment)?)?|test(s|ing)?|docs?|lint|quality|style|typing)(?![a-z])")
+_FOR_ANOTHER_SYSTEM = re.compile(r"(?i)(?<![a-z])(mac(os)?|osx|darwin|win(dows)?)(?![a-z])")
+_INSTALLATION = re.compile(r"(?m)\bpip3? +install +([^`\n]*)")
+_TAKES_A_VALUE = re.compile(r"-[rcifptC]|--(.*-(url|host|binary|strategy)|requirement|constraint|find-links|timeout)")
+_INSTALLERS = {"pip", "setuptools", "wheel", "uv", "poetry", "pipenv", "pdm", "python"}
+_MOST_FILES = 3
+
+
+def beside_scripts(tree: Tree, words: Sequence[str]) -> list[PurePosixPath]:
+    """Returns the folders between the command's scripts and the current one, the innermost first."""
+    scripts = scripts_among(tree, words, ".py", ".sh", ".ipynb")
+    folders = (folder for script in scripts for folder in PurePosixPath(script).parents)
+    return [folder for folder in dict.fromkeys(folders) if folder not in upwards(tree.folder)]
+
+
+@dataclass(frozen=True, kw_only=True)
+class OtherSources:
+    """What a project has besides `needs`. `declared` is the text of their lines and lock, `more` is from --with."""
+
+    tree: Tree
+    words: Sequence[str]
+    more: Sequence[str]
+    needs: Needs
+    declared: str
+    has_packages: bool
+    """Whether the file in use names any. Then only what the command is likely to miss is named."""
+
+    def notices(self) -> list[str]:
+        return [*self._about_files(), *self._about_pipfile(), *self._about_extras(), *self._about_instructions()]
+
+    @cached_property
+    def _folder(self) -> PurePosixPath:
+        return PurePosixPath(self.needs.folder)
+
+    @cached_property
+    def _searched(self) -> list[PurePosixPath]:
+        return [*upwards(self.tree.folder), *beside_scripts(self.tree, self.words)]
+
+    @cached_property
+    def _installed(self) -> set[str]:
+        """The names of the packages that are asked for, among other words of their files."""
+        table = table_of(self.tree, self._folder / "pyproject.toml")
+        own_name = (tool(table, "poetry") | table.get("project", {})).get("name", "")
+        texts = [self.declared, own_name, *self.needs.packages, *self.needs.conda]
+        if self.needs.local:
+            texts += (lenient_text_of(self.tree, self._folder / name) for name in ("setup.py", "setup.cfg"))
+        names = {str(canonicalize_name(word)) for word in re.findall(r"[\w.-]+", " ".join(texts))}
+        if "pytorch" in names:
+            names.add("torch")
+        return names | _INSTALLERS
+
+    def _as_typed(self, path: PurePosixPath | str) -> str:
+        return shlex.quote(posixpath.relpath(path, self.tree.folder))
+
+    def _about_files(self) -> Iterator[str]:
+        if self.needs.conda:
+            return
+        found = {posixpath.normpath(path): None for path in self._files()}
+        found.pop(str(self._folder / self.needs.source), None)
+        paths = [self._as_typed(path) for path in found if path in self.tree.files and "pyproject" not in path]
+        paths = [path for path in paths if not _FOR_ANOTHER_SYSTEM.search(path)] or paths
+        paths.sort(key=lambda path: bool(_FOR_DEVELOPERS.search(path)))
+        for path in paths[:_MOST_FILES]:
+            yield f"{path} is not used. To install from it, add --with {path}"
+        if rest := paths[_MOST_FILES:]:
+            yield f"more files have dependencies: {some_of(rest)}"
+
+    def _files(self) -> Iterator[PurePosixPath]:
+        tree = self.tree
+        yield from (place / "requirements.txt" for place in beside_scripts(tree, self.words) if place != self._folder)
+        if file := conda_file_in(tree, self._folder):
+            yield file
+        if self.has_packages:
+            yield from self._lists_in_the_readme()
+            return
+        for name in sorted(tree.files, key=lambda name: name.count("/")):
+            if _LIST.search(name) or (_OF_CONDA.search(name) and is_conda_file(tree, PurePosixPath(name))):
+                yield PurePosixPath(name)
+
+    def _lists_in_the_readme(self) -> Iterator[PurePosixPath]:
+        for readme in readmes_in(self.tree, self._folder):
+            for option, name in _arguments_of_pip(self.tree, readme):
+                if option in ("-r", "--requirement") and not _FOR_ANOTHER_SYSTEM.search(name):
+                    lines = lenient_text_of(self.tree, self._folder / name).splitlines()
+                    if self._wanted(self._lacking(line.partition("#")[0] for line in lines)):
+                        yield self._folder / name
+
+    def _about_pipfile(self) -> Iterator[str]:
+        files = [folder / "Pipfile" for folder in self._searched if str(folder / "Pipfile") in self.tree.files]
+        if self.has_packages or not files:
+            return
+        command = "pipenv requirements >requirements.txt"
+        if f"{files[0]}.lock" not in self.tree.files:
+            command = f"pipenv lock && {command}"
+        if str(files[0].parent) != self.tree.folder:
+            command = f"(cd {self._as_typed(files[0].parent)} && {command})"
+        yield f"{self._as_typed(files[0])} is not read. To use it: {command}"
+
+    def _about_extras(self) -> Iterator[str]:
+        if any(map(uv_project.is_choice, self.more)) or any(".[" in line for line in self.needs.packages):
+            return
+        files = ("pyproject.toml", "setup.py", "setup.cfg")
+        defined = "\n".join(lenient_text_of(self.tree, self._folder / name) for name in files)
+        for readme in readmes_in(self.tree, self._folder):
+            text = lenient_text_of(self.tree, readme)
+            written = re.findall(r"""pip3? +install .*?(?<![\w./])\.["']?\[([\w, -]+)\]""", text)
+            for options in re.findall(r"uv sync([^`\n]*)", text):
+                written += re.findall(r"--(?:extra|group)[ =]([\w-]+)", options)
+            names = [
+                name
+                for name in dict.fromkeys(re.findall(r"[\w-]+", " ".join(written)))
+                if re.search(rf"""\b{name}["'\] ]*[=:]""", defined)
+                and not _FOR_DEVELOPERS.fullmatch(name)
+                and f"--group={name}" not in self.needs.options
+                and f".[{name}]" not in self.declared
+            ]
+            if names:
+                choices = " or ".join(f"--with '.[{name}]'" for name in names)
+                yield f"{self._as_typed(readme)} installs optional dependencies. If the run needs them, add {choices}"
+                return
+
+    def _about_instructions(self) -> Iterator[str]:
+        """Yields a notice for each Dockerfile or README whose `pip install` has packages that the run may miss."""
+        places = {folder / below for folder in self._searched for below in (".", "docker", ".devcontainer")}
+        named = map(PurePosixPath, filter(_DOCKERFILE.search, self.tree.files))
+        dockerfiles = [path for path in named if path.parent in places]
+        readmes = [readme for folder in self._searched for readme in readmes_in(self.tree, folder)]
+        mentioned: set[str] = set()
+        for path in (*dockerfiles[:_MOST_FILES], *readmes):
+            arguments = _arguments_of_pip(self.tree, path)
+            lacking = self._lacking(word for before, word in arguments if not _TAKES_A_VALUE.fullmatch(before))
+            if self.has_packages or path in readmes:
+                lacking = self._wanted(lacking)
+            if lines := [line for name, line in lacking.items() if name not in mentioned]:
+                options = " ".join(f"--with {shlex.quote(line)}" for line in lines)
+                yield f"{self._as_typed(path)} installs packages that the run may lack. To get them, add {options}"
+            mentioned.update(lacking)
+
+    def _lacking(self, lines: Iterable[str]) -> dict[str, str]:
+        """Returns by name the requirements that are not asked for, without builds that need an index of their own."""
+        lacking: dict[str, str] = {}
+        for requirement in requirements.parsed(lines):
+            name = canonicalize_name(requirement.name)
+            if not (requirement.url or name.endswith(("-whl", "-gz", "-txt")) or name in self._installed):
+                lacking.setdefault(name, str(requirement).partition("+")[0])
+        return lacking
+
+    def _wanted(self, packages: dict[str, str]) -> dict[str, str]:
+        return {name: line for name, line in packages.items() if name in self._used}
+
+    @cached_property
+    def _used(self) -> set[str]:
+        """The packages that the command names, as in `--env crafter`, or that its scripts import."""
+        imports = imports_of(self.tree, scripts_among(self.tree, self.words, ".py"))
+        names = [word.rpartition("=")[2] for word in self.words]
+        names += map(package_of, imports.certain)
+        if not self.has_packages:
+            names += map(package_of, imports.possible)
+        used = {str(canonicalize_name(name)) for name in names}
+        if self.has_packages:
+            # Nearly any list of packages brings these along.
+            used -= {"numpy", "torch"}
+        return used
+
+
+def _arguments_of_pip(tree: Tree, path: PurePosixPath) -> Iterator[tuple[str, str]]:
+    """Yields the arguments of each `pip install` in a file, each after the word before it."""
+    text = re.sub(r"(?m)^[ \t]*#.*\n?", "", lenient_text_of(tree, path))
+    text = re.sub(r"\\[ \t]*\n", " ", text)
+    for arguments in _INSTALLATION.findall(re.sub(r"&&|[|;]| \d?> ?/", "\n", text)):
+        try:
+            words = shlex.split(arguments, comments=True)
+        except ValueError:
+            continue  # It is prose.
+        yield from pairwise(["", *words])

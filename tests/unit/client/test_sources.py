@@ -1,0 +1,155 @@
+"""Lists that were exported on another system, the places that are passed over, and pixi's environments."""
+
+from pathlib import Path
+
+import pytest
+
+from mlops_infra.client.project.sources import find_source
+from mlops_infra.client.project.tree import Tree
+from mlops_infra.client.project.typed_command import understood
+from mlops_infra.errors import UsageError
+
+LIST = "requirements.txt"
+STUB = "from setuptools import setup\nsetup(name='<your name>', install_requires=[])"
+EXTRAS = '[project]\nname = "shop"\ndependencies = ["a"]\noptional-dependencies = {all = ["b"], dev = ["c"]}\n'
+DOCKERFILE = """
+# RUN pip install old
+RUN pip install -U pip && pip install --timeout 60 \\
+    # the models
+    a==1+cu118 'maze>=2' -r more.txt && echo done
+"""
+PIXI = """
+environments = {gpu = ["gpu"], bare = {features = ["gpu"], no-default-feature = true}}
+feature.gpu = {dependencies = {b = "2.*"}, tasks = {train = "python train.py"}}
+[dependencies]
+a = "*"
+"""
+
+
+def source_of(files, more=(), folder=".", command="python train.py"):
+    tree = Tree(Path("/home/ada/shop"), folder, {name: text.encode() for name, text in files.items()}, {})
+    typed = understood(command.split(), tree, has_own_image=False)
+    return find_source(tree, typed.words, [*more, *typed.packages])
+
+
+@pytest.mark.parametrize(
+    ("lines", "packages", "notice"),
+    [
+        (["a @ file:///croot/a_1700000000000/work", "mkl-fft==1.3.1"], ["a"], "--format=freeze"),
+        (["a @ file:///C:/b/a_1700000000000/work/dist/a-1.2-cp39-cp39-win_amd64.whl#sha256=0"], ["a==1.2"], "index"),
+        (["pywin32==306", "pyobjc-core==10", "a==1"], ["a==1"], "left out: pywin32, pyobjc-core"),
+        (["tensorflow_macos==2.13.0"], ["tensorflow==2.13.0"], "those for Linux"),
+        (["python-apt==2.4.0+ubuntu1", "distro-info===0.23ubuntu1", "pkg_resources==0.0.0"], [], "another system"),
+        (["torch==2.1.0+cu118"], ["torch==2.1.0"], "no index for torch==2.1.0+cu118"),
+        (["mine @ file:///Users/ada/mine", "-e c:\\code\\mine", "-e ../mine"], [], "outside the project"),
+        (["-e /home/ada/shop/libs/x[all]"], ["-e ./libs/x[all]"], ""),
+    ],
+)
+def test_a_freeze_is_adapted_wherever_it_stands(lines, packages, notice):
+    for source in (
+        source_of({LIST: "\r\n".join(lines)}),
+        source_of({"all.txt": "\n".join(lines)}, ["all.txt"]),
+        source_of({"all.txt": "\n".join(lines), "environment.yml": "dependencies: [{pip: [-r all.txt]}]"}),
+    ):
+        assert (source.needs.source, source.needs.packages) == ("", packages)
+        assert notice in " ".join(source.notices)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "pywin32==306 ; sys_platform == 'win32'",
+        "pycairo==1.20\nconda-pack\nmkl-fft",
+        "--extra-index-url https://example.org/cu118\ntorch==2.1.0+cu118",
+        "mine==1+team",
+        "-e .\n../libs/x\n/shared/a.whl\nb @ file:///${PROJECT_ROOT}/b",
+    ],
+)
+def test_a_list_that_works_is_left_alone(text):
+    source = source_of({f"app/{LIST}": text}, folder="app")
+    assert (source.needs.source, source.notices) == (LIST, [])
+
+
+@pytest.mark.parametrize(
+    ("entries", "system"),
+    [
+        ("python=3.11.9=h1_0, librosa=0.10.1=pyh1_0, libcxx=17.0.6=h1_0, libgfortran=5.0.0=h1_0", "macOS"),
+        ("python=3.11.9=h1_0, librosa=0.10.1=cpu_py311_0, vc=14.3=h1_0, pywin32=306=py311_0", "Windows"),
+        ("python=3.11.9, librosa=0.10.1, ucrt=10.0, openssl=3.0.1, ca-certificates=2024.2.2", "Windows"),
+    ],
+)
+def test_an_export_of_conda_loses_what_belongs_to_its_system(entries, system):
+    source = source_of({"environment.yml": f"channels: [conda-forge]\ndependencies: [{entries}]"})
+    assert source.needs.conda == ["python=3.11", "librosa=0.10"]
+    assert source.needs.conda_pins == ["python=3.11.9", "librosa=0.10.1"]
+    assert system in source.notices[0]
+
+
+@pytest.mark.parametrize("entries", [["python=3.11.9=h1_0", "libgcc-ng=13=h1_0"], ["python=3.11.9", "libcxx=17"]])
+def test_a_file_of_conda_that_fits_linux_is_left_alone(entries):
+    source = source_of({"environment.yml": f"channels: [conda-forge]\ndependencies: {entries}\nprefix: /Users/ada"})
+    assert (source.needs.conda, source.notices) == (entries, [])
+
+
+def test_a_requirements_file_that_conda_has_written():
+    needs = source_of({LIST: "# platform: linux-64\npython=3.11.9=h1_0\nnumpy-base=1.26.4=py3_0\na=1=pypi_0"}).needs
+    assert (needs.conda, needs.packages) == (["python=3.11", "numpy=1.26"], ["a==1"])
+
+
+def test_a_stub_setup_hides_nothing_and_is_not_asked_for_dependencies():
+    files = {"setup.py": STUB, "gpu.yml": "dependencies: [a]", "env_macos.yml": "dependencies: [a]", "env.yml": "a: 1"}
+    assert source_of(files).notices == ["gpu.yml is not used. To install from it, add --with gpu.yml"]
+    assert not source_of(files).is_declared
+    needs = source_of(files, ["gpu.yml"]).needs
+    assert (needs.source, needs.conda, needs.local) == ("", ["a"], ["-e ."])
+
+
+@pytest.mark.parametrize("argument", ["install_requires=['a']", "**settings", "pbr=True", "ext_modules=[fast]"])
+def test_a_setup_that_may_bring_modules_counts_as_declared(argument):
+    assert source_of({"setup.py": f"import setuptools\nsetuptools.setup({argument})"}).is_declared
+
+
+@pytest.mark.parametrize(
+    ("files", "end"),
+    [
+        ({"Pipfile": "", "Pipfile.lock": ""}, "(cd .. && pipenv requirements >requirements.txt)"),
+        ({"docker/Dockerfile": DOCKERFILE}, "add --with a==1 --with 'maze>=2'"),
+        ({"Dockerfile": DOCKERFILE, LIST: "b"}, "add --with 'maze>=2'"),
+        ({"README.md": "Run `pip install a==1 ruff`.", "app/train.py": "import a"}, "add --with a==1"),
+        ({"README.md": "pip install -r games.txt", "games.txt": "maze", LIST: "b"}, "add --with ../games.txt"),
+        ({"README.md": 'pip install -e ".[all,dev,unknown]"', "pyproject.toml": EXTRAS}, "add --with '.[all]'"),
+        ({"pyproject.toml": '[project]\nname = "a"', "requirements/base.txt": "a"}, "--with ../requirements/base.txt"),
+    ],
+)
+def test_a_place_with_dependencies_is_named(files, end):
+    (notice,) = source_of(files, folder="app", command="python train.py --game maze").notices
+    assert notice.endswith(end)
+
+
+@pytest.mark.parametrize(
+    ("files", "more"),
+    [
+        ({"Dockerfile": DOCKERFILE}, ["a", "maze"]),
+        ({"Dockerfile": DOCKERFILE, "Pipfile": "", LIST: "a", "train.py": "import a"}, []),
+        ({"README.md": "pip install .[all]", "pyproject.toml": EXTRAS}, [".[all]"]),
+        ({"README.md": "pip install .[dev] -r lint.txt", "lint.txt": "ruff", "pyproject.toml": EXTRAS}, []),
+    ],
+)
+def test_nothing_is_said_if_nothing_is_missing(files, more):
+    assert source_of(files, more).notices == []
+
+
+@pytest.mark.parametrize(
+    ("words", "packages"), [("-e gpu train", ["a *", "b 2.*"]), ("--environment=bare python", ["b 2.*"])]
+)
+def test_an_environment_of_pixi(words, packages):
+    assert source_of({"pixi.toml": PIXI}, command=f"pixi run {words}").needs.conda == packages
+
+
+def test_an_environment_of_pixi_has_its_extras_and_its_part_of_the_lock():
+    lock = "environments: {gpu: {packages: {linux-64: [{conda: /linux-64/c-1-h1_0.conda}]}}}"
+    files = {"pyproject.toml": EXTRAS + '[tool.pixi.environments]\ngpu = ["all"]', "pixi.lock": lock}
+    needs = source_of(files, ["pixi:gpu"]).needs
+    assert (needs.packages, needs.conda_pins) == (["a", "b"], ["c ==1 h1_0"])
+    with pytest.raises(UsageError, match="no environment `cuda`"):
+        source_of(files, ["pixi:cuda"])
