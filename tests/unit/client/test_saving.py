@@ -174,6 +174,13 @@ def test_packs_that_a_restore_of_the_store_has_taken_are_sent_again(pod, new_pod
     assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
 
 
+def test_a_store_that_keeps_no_pack_is_an_obstacle(pod, store):
+    pod.write({"outputs/a": "1"})
+    store.before = lambda *_: store.clear()
+    assert pod.finish()
+    assert store.requests["PUT"] == 2
+
+
 def test_a_pod_that_was_cut_off_harms_no_later_snapshot(pod, new_pod):
     pod.write({"outputs/a": "1"})
     pod.wait(16)
