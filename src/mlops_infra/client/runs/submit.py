@@ -177,6 +177,7 @@ class Submission:
         for notice in notices_about(tree, command.words, with_outputs=is_release):
             say(notice)
         if not recipe.image:
+            packages = [*packages, *command.packages]
             index = _index_of(session, recipe)
             plan = plan_environment(tree, command.words, packages, python=recipe.python, index=index, say=say)
             if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
