@@ -122,6 +122,7 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     python: str = typer.Option(
         "", "--python", metavar="VERSION", help="The Python of the runs. Default: the project's, else 3.13."
     ),
+    as_of: str = typer.Option("", "--as-of", metavar="DATE", help="The --as-of of the runs: a day, or `commit`."),
     cuda: bool = typer.Option(False, "--cuda", help="Also add conda's builds for GPUs."),
 ) -> None:
     """Add packages, Hugging Face models and images to a mirror.
@@ -153,7 +154,7 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
             add_model(layout.huggingface, model, say)
         if projects or packages:
             os.environ.update(pip_settings())
-            additions = Additions(layout, python, cuda, say)
+            additions = Additions(layout, python, cuda, say, as_of)
             if packages:
                 additions.add_packages(packages)
             for project in projects:

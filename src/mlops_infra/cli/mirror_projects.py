@@ -12,10 +12,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from mlops_infra.client.base.run_options import Options
+from mlops_infra.client.project.as_of import day_of
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.defaults import with_defaults
 from mlops_infra.client.project.plan import CONDA, plan_environment, with_python
-from mlops_infra.client.project.python import DEFAULT
+from mlops_infra.client.project.python import DEFAULT, usual_python
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.runs import inside, notebook
@@ -27,9 +28,11 @@ from mlops_infra.mirror.progress import Say
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.mirror.wheels import Wheels
 from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.pod.common.build_tools import TOOLS
 from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.environment import headless, resolve, shared_part
 from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.uv_program import UvError, end_of
 from mlops_infra.pod.install import conda
 from mlops_infra.pod.install.cuda import USUAL_CUDA
 from mlops_infra.pod.jobs.objects import with_python_of
@@ -43,16 +46,19 @@ class Additions:
     python: str
     cuda: bool
     say: Say
+    as_of: str = ""
 
     def add_packages(self, packages: Sequence[str]) -> None:
         """Adds packages as `--with` names them. Raises MirrorError."""
-        needs = Needs(packages=[package for package in packages if not package.startswith(CONDA)])
-        needs, python = with_python(needs, self.python or DEFAULT, packages)
+        day = day_of(self.as_of, None)
+        needs = Needs(packages=[package for package in packages if not package.startswith(CONDA)], as_of=day)
+        needs, python = with_python(needs, self.python or (usual_python(day) if day else DEFAULT), packages)
         with _explained(", ".join(packages)):
             if needs.conda:
                 python = conda.python_of(self._add_conda(needs)[0])
             if needs.packages:
-                self._add_wheels(self._wheels(python), needs.packages, Path.cwd())
+                options = [f"--exclude-newer={end_of(day)}"] if day else []
+                self._add_wheels(self._wheels(python, day), needs.packages, Path.cwd(), *options)
 
     def add_project(self, project: Path, packages: Sequence[str]) -> None:
         """Adds what `mlops run` installs for a folder or a script, with these values of --with. Raises InfraError."""
@@ -60,7 +66,9 @@ class Additions:
         options = with_defaults(Options(python=self.python, packages=packages), "run", here, self.say.note)
         tree, words = read_tree(here), [] if project.is_dir() else [project.name]
         index = Index(os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL") or PYPI)
-        plan = plan_environment(tree, words, options.packages, python=options.python, index=index, say=self.say.note)
+        plan = plan_environment(
+            tree, words, options.packages, python=options.python, index=index, say=self.say.note, as_of=self.as_of
+        )
         if not (plan.is_declared or options.packages):
             self.say.note(f"{project} names no dependencies; if a script has them in its header, give its path")
         with TemporaryDirectory() as work, _explained(str(project)):
@@ -69,17 +77,34 @@ class Additions:
             (code / plan.needs.folder).mkdir(parents=True, exist_ok=True)
             if not plan.needs.conda:
                 self._name_missing_image(plan.python)
-                self._add_resolved(self._wheels(plan.python), plan.needs, code, None)
+                self._add_for_image(self._wheels(plan.python, plan.needs.as_of), plan.needs, code)
                 return
             for number, locked in enumerate(self._add_conda(plan.needs)):
                 # pip's packages depend on those that conda has installed.
                 local = conda.Micromamba(Path(work, ".micromamba"), self.layout.conda.as_uri())
                 local.install(locked, installed := Path(work, f".conda-{number}"), "--no-pyc")
-                self._add_resolved(self._wheels(conda.python_of(locked)), plan.needs, code, installed)
+                wheels = self._wheels(conda.python_of(locked), plan.needs.as_of)
+                self._add_resolved(replace(wheels, interpreter=f"{installed}/bin/python"), plan.needs, code, installed)
 
-    def _wheels(self, python: str) -> Wheels:
+    def _add_for_image(self, wheels: Wheels, needs: Needs, code: Path) -> None:
+        """Adds the packages for the Python of an image. An old setup.py may run only with that version."""
+        try:
+            self._add_resolved(wheels, needs, code, None)
+        except UvError as error:
+            is_same = platform.python_version().startswith(f"{wheels.python}.")
+            if is_same or platform.system() != "Linux" or not (error.is_of_build or "ABI tag" in error.said):
+                raise
+            self.say.note(f"a package needs Python {wheels.python} to be resolved, which is fetched from conda-forge")
+            micromamba = conda.Micromamba(self.layout.products.root / "micromamba")
+            only_python = Needs(conda=[f"python={wheels.python}"], channels=["conda-forge"])
+            locked = conda.lock_of(micromamba.resolve(only_python, "", self.say.note), conda.PUBLIC)
+            prefix = code.with_name(".python")
+            micromamba.install(locked, prefix, "--no-pyc")
+            self._add_resolved(replace(wheels, interpreter=f"{prefix}/bin/python"), needs, code, None)
+
+    def _wheels(self, python: str, as_of: str = "") -> Wheels:
         self.say("preparing uv")
-        return Wheels(self.layout.python, uv_program(self.layout.products), python, self.say)
+        return Wheels(self.layout.python, uv_program(self.layout.products), python, self.say, as_of)
 
     def _name_missing_image(self, python: str) -> None:
         image = with_python_of(addon_images("workbench", None)["uv"], python)
@@ -113,6 +138,8 @@ class Additions:
             return locked
 
         locked = add(needs)
+        if re.search(r"(?m)^torch\b", locked) or (installed and any(installed.glob("conda-meta/pytorch-*"))):
+            wheels.add_tools(TOOLS, code)
         if needs.local:
             wheels.add_build_tools(code / needs.folder, "editable")
         if needs.conda or inside.works_with(wheels.python):

@@ -25,6 +25,7 @@ from mlops_infra.mirror.download import download, staged
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
 from mlops_infra.pod.common.tls import client_context
+from mlops_infra.pod.common.uv_program import end_of
 
 __all__ = ["Wheels", "pip_settings"]
 
@@ -77,12 +78,16 @@ class Wheels:
     uv: Path
     python: str
     say: Say
+    as_of: str = ""
+    """The day whose build tools the pods take."""
+    interpreter: str = sys.executable
+    """The Python that runs a package's setup.py on this machine."""
     _seen: set[Path] = field(default_factory=set)
 
     @property
     def options(self) -> tuple[str, ...]:
         """Makes `uv pip compile` choose for a pod, which has a late patch release, instead of this machine."""
-        return f"--python-platform={_PLATFORM}", f"--python-version={self.python}.99", f"--python={sys.executable}"
+        return f"--python-platform={_PLATFORM}", f"--python-version={self.python}.99", f"--python={self.interpreter}"
 
     def add(self, lines: Sequence[str], folder: Path, *options: str) -> list[str]:
         """Adds what these lines of a requirements.txt in `folder` need, also to be built. Returns the chosen versions.
@@ -149,14 +154,24 @@ class Wheels:
         backend = system.get("build-backend", "setuptools.build_meta:__legacy__")
         with tempfile.TemporaryDirectory() as work:
             answer, tools = Path(work, "answer"), (f"--with={one}" for one in needed)
-            words = ("run", "--isolated", "--no-project", f"--python={sys.executable}", *tools, "python", "-P", "-c")
+            words = ("run", "--isolated", "--no-project", f"--python={self.interpreter}", *tools, "python", "-I", "-c")
             asked = (_ASK_BACKEND, str(answer), backend, kind, *system.get("backend-path", ()))
             try:
                 run([self.uv, *words, *asked], what=f"ask {backend} what it needs to build {source.name}", cwd=source)
                 needed += json.loads(answer.read_text())
             except MirrorError as error:
                 self.say.note(f"{error.brief}: if a run misses a package, add it with --package")
-            self.add(needed, Path(work))
+            self.add_tools(needed, Path(work))
+
+    def add_tools(self, needed: Sequence[str], folder: Path) -> None:
+        """Adds the newest versions of these build tools, and those of the day `as_of`."""
+        self.add(needed, folder)
+        if self.as_of:
+            try:
+                # Until 2024 setuptools asked for `wheel`.
+                self.add([*needed, "wheel"], folder, f"--exclude-newer={end_of(self.as_of)}")
+            except MirrorError as error:
+                self.say.note(f"{error.brief}: runs get today's versions of {', '.join(needed)}")
 
 
 def _config_home() -> Path:

@@ -6,19 +6,23 @@ import re
 import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from pathlib import PurePosixPath
 
 from packaging.utils import canonicalize_name
 
 from mlops_infra.client.project import requirements
+from mlops_infra.client.project.as_of import day_of, offer_day
 from mlops_infra.client.project.conda_files import FORGE, name_in
-from mlops_infra.client.project.files import path_of, scripts_among
+from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
 from mlops_infra.client.project.imports import imports_from_above, imports_of, package_of
+from mlops_infra.client.project.nvcc import name_nvcc
 from mlops_infra.client.project.python import DEFAULT, WITH_IMAGE, choose_python, python_named
 from mlops_infra.client.project.sources import find_source
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import Index
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.contract import Needs
+from mlops_infra.pod.common.environment import OFFERED_AS_OF
 
 CONDA = "conda:"
 """The start of a value of --with that names a package of conda."""
@@ -34,17 +38,32 @@ class Plan:
     python: str
     variables: dict[str, str]
     is_declared: bool
+    tags: dict[str, str]
 
 
 def plan_environment(
-    tree: Tree, words: Sequence[str], more: Sequence[str], *, python: str, index: Index, say: Callable[[str], None]
+    tree: Tree,
+    words: Sequence[str],
+    more: Sequence[str],
+    *,
+    python: str,
+    index: Index,
+    say: Callable[[str], None],
+    as_of: str = "",
 ) -> Plan:
-    """Returns the plan for a command. `more` and `python` are the values of --with and --python. Raises InfraError."""
+    """Returns the plan for a command. `more`, `python` and `as_of` are as the options give them. Raises InfraError."""
     of_pip = [package for package in more if not package.startswith(CONDA)]
     source = find_source(tree, words, [*of_pip, *_choices_of_uv_run(words)])
     for notice in source.notices:
         say(notice)
-    needs = source.needs
+    needs = replace(source.needs, as_of=day_of(as_of, tree))
+    tags = {}
+    if as_of and source.lock:
+        say("--as-of has no effect, because the lock file has the versions")
+        needs = replace(needs, as_of="")
+    elif not as_of and (day := offer_day(tree, source, say)):
+        tags[OFFERED_AS_OF] = day
+    source = replace(source, needs=needs)
     if re.search(r"//[^/\s:]+:(?!\$\{)[^/\s]+@", " ".join([*needs.indexes, *needs.packages, *needs.channels])):
         remedy = "Write ${NAME} in its place, and pass it with --secret NAME."
         raise UsageError("The address of an index or package has a password, which others could read", remedy=remedy)
@@ -62,7 +81,8 @@ def plan_environment(
     needs = _with_venv(needs, tree, words)
     if imports_from_above(tree, words):
         needs = replace(needs, paths=[tree.folder])
-    return Plan(needs, python, source.variables, source.is_declared)
+    name_nvcc(tree, source, needs, say)
+    return Plan(needs, python, source.variables, source.is_declared, tags)
 
 
 def with_python(needs: Needs, python: str, more: Sequence[str]) -> tuple[Needs, str]:
@@ -93,7 +113,7 @@ def shell_text(tree: Tree, words: Sequence[str]) -> str:
         for script in scripts_among(tree, named, ".sh", ".bash", "Makefile"):
             if script not in seen:
                 seen.add(script)
-                texts.append(tree.files[script].decode(errors="replace"))
+                texts.append(lenient_text_of(tree, PurePosixPath(script)))
     return "\n".join(texts)
 
 

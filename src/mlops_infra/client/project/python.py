@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from datetime import date
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
+from mlops_infra.client.project.decoding import decode_leniently
 from mlops_infra.client.project.files import upwards
 from mlops_infra.client.project.sources import Source
 from mlops_infra.client.project.tree import Tree
@@ -34,6 +36,9 @@ def choose_python(tree: Tree, source: Source, index: Index, say: Callable[[str],
     """Returns the minor version, or nothing if any will do. Says why, unless it is the default. Raises ConfigError."""
     if named := _in_python_version(tree):
         python, why = python_named(named, "The project"), ".python-version names it"
+    elif source.needs.as_of:
+        python = _of_its_time(source, index, say)
+        why = f"it fits the packages of {source.needs.as_of}"
     else:
         allowed = _allowed_by(source.python_range)
         pins = _pins_of(source, index, allowed[0], say) if len(allowed) > 1 else []
@@ -49,11 +54,31 @@ def choose_python(tree: Tree, source: Source, index: Index, say: Callable[[str],
     return python
 
 
+def usual_python(day: str) -> str:
+    """Returns the newest version that was a year old on this day, so that packages had wheels for it."""
+    then = date.fromisoformat(day)
+    # Python 3.8 came out in October 2019, and another has followed each October.
+    minor = then.year - (2012 if then.month >= 10 else 2013)
+    return f"3.{min(max(minor, _OLDEST), int(DEFAULT[2:]))}"
+
+
+def _of_its_time(source: Source, index: Index, say: Callable[[str], None]) -> str:
+    """Returns the version nearest to the usual one for which the pins have wheels."""
+    usual = int(usual_python(source.needs.as_of)[2:])
+    allowed = sorted(
+        _allowed_by(source.python_range), key=lambda python: (abs(int(python[2:]) - usual), int(python[2:]))
+    )
+    pins = _pins_of(source, index, allowed[0], say) if len(allowed) > 1 else []
+    if allowed[0] not in WITH_IMAGE and not _lacking(allowed[0], pins):
+        return allowed[0]
+    return min(allowed, key=lambda python: _cost(python, pins))
+
+
 def _in_python_version(tree: Tree) -> str:
     for folder in upwards(tree.folder):
         # It is often ignored by git, and pyenv may have the name of an environment in it.
         path = tree.root / folder / ".python-version"
-        text = path.read_bytes().replace(b"\0", b"").decode("ascii", "ignore") if path.is_file() else ""
+        text = decode_leniently(path.read_bytes()) if path.is_file() else ""
         if found := re.search(r"(?m)^(?:\s*(?:c?python[-@]?)?|[^#\n]*?(?<![\d.])(?=3\.1\d))([23]\.\d+)", text):
             return found[1]
     return ""

@@ -6,15 +6,18 @@ import json
 import os
 import re
 import subprocess
+import sys
 import sysconfig
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from urllib.parse import parse_qs
 
+from mlops_infra.pod.common import build_tools
 from mlops_infra.pod.common.contract import Needs
-from mlops_infra.pod.common.job import DISK_REMEDY, RunError
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.uv_program import Uv, UvError
 
 WORK = Path("/work")
 CODE, CONTROL = WORK / "code", WORK / ".mlops"
@@ -26,6 +29,10 @@ DRIVER = WORK / ".driver"
 """What nvidia-smi says in the program's container, which alone has the GPUs."""
 SENT_FILES = CONTROL / "sent"
 """The list of the project's files, for `mlops` inside a run."""
+OFFERED_AS_OF = "mlops.offered_as_of"
+"""The tag of a run with the day to offer for --as-of, if the run fails for its packages."""
+_PRERELEASE = re.compile(r"(?m)^(\S+)==[\d.!]+(?:a|b|rc|(?:post\d+\.)?dev)\d\S*")
+_UV = Uv()
 _LOCAL = re.compile(r"(-e |\.|/|file:|\S+ @ file:|\w[^\s:]*(/|\.whl\b))")
 _FROM_GIT = re.compile(r"(?m)^(\S+) @ git\+(\S+)@([0-9a-f]{40})(?:#(\S*))?")
 _OPENCV = re.compile(r"(?m)^(opencv-(?:contrib-)?python)(?===)")
@@ -34,26 +41,56 @@ _PLAIN = ("--no-header", "--no-annotate")
 
 def uv(*words: str | Path, folder: Path, text: str = "", program: str | Path = "uv") -> str:
     """Runs uv, and returns its output. Raises RunError with its own explanation."""
-    command = [program, "--quiet", "--color=never", *words]
-    done = subprocess.run(command, cwd=folder, input=text, capture_output=True, encoding="utf-8", check=False)
-    if done.returncode:
-        raise RunError(f"The dependencies cannot be installed.\n{done.stderr.strip()[-3000:]}", _remedy(done.stderr))
-    return done.stdout
+    return Uv(program)(*words, folder=folder, text=text)
 
 
-def _remedy(message: str) -> str:
-    if "No space left" in message:
-        return DISK_REMEDY
-    remedy = "Correct the requirements of the project or model, or use an image that has them: --image."
-    if re.search(r"Python\s+(ABI|implementation)\s+tag|Failed to build", message):
-        return f"If the package has wheels for another Python, choose that with --python. {remedy}"
-    if re.search(r"not\s+found\s+in\s+the\s+package\s+registry|no\s+version\s+of|Failed to fetch", message):
-        return f"{remedy} If they are right, ask your administrator whether the package index has them."
-    return remedy
-
-
-def resolve(needs: Needs, code: Path, *options: str, conda: Path | None = None, program: str | Path = "uv") -> str:
+def resolve(
+    needs: Needs,
+    code: Path,
+    *options: str,
+    conda: Path | None = None,
+    program: str | Path = "uv",
+    say: Callable[[str], None] = lambda _: None,
+) -> str:
     """Returns the exact versions, as a requirements.txt. It lacks what the environment `conda` has already."""
+    run = Uv(program, needs.as_of, say=say)
+    try:
+        return _resolve(run, needs, code, options, conda)
+    except UvError as error:
+        if not error.lacks_torch:
+            raise
+    say("a package needs torch to tell its dependencies, so torch is fetched first")
+    python = f"--python={conda}/bin/python" if conda else f"--python={sys.executable}"
+    python = next((option for option in options if option.startswith("--python=")), python)
+    with TemporaryDirectory() as scratch:
+        tools = Path(scratch)
+        with_torch = tools
+        if conda and (library_of(conda) / "torch").exists():
+            with_torch = library_of(conda)
+        else:
+            words = ["pip", "install", python, "--index-strategy=unsafe-best-match", "--link-mode=symlink"]
+            text = "\n".join([*needs.indexes, _torch_of(needs, code)])
+            run(*words, f"--target={tools}", "-r", "-", folder=code / needs.folder, text=text)
+        build_tools.install_tools(run, python, tools)
+        run = replace(run, variables=build_tools.variables_for_build(conda, tools))
+        try:
+            return _resolve(run, needs, code, options, conda)
+        except UvError as error:
+            raise build_tools.explained(error, with_torch) from None
+
+
+def _torch_of(needs: Needs, code: Path) -> str:
+    """Returns the project's requirement for torch as far as it can be seen, which spares the download of another."""
+    text = "\n".join([*needs.packages, *needs.preferred, _text_of(code / needs.folder / needs.source)])
+    found = re.search(r"""(?m)(?:^|["'])(torch(?:[ ,]*[=<>~!]=? *\d[\w.+*]*)+)""", text)
+    return found[1] if found else "torch"
+
+
+def _text_of(file: Path) -> str:
+    return file.read_text("utf-8-sig", "replace") if file.is_file() else ""
+
+
+def _resolve(run: Uv, needs: Needs, code: Path, options: Sequence[str], conda: Path | None) -> str:
     folder, lines = code / needs.folder, list(needs.packages)
     sources: list[str] = []
     if needs.source == "uv.lock":
@@ -61,9 +98,9 @@ def resolve(needs: Needs, code: Path, *options: str, conda: Path | None = None, 
         words = ["export", "--frozen", "--no-hashes", *needs.options, *_PLAIN]
         if needs.member:
             words += ["--package", needs.member]
-        lines = [*uv(*words, folder=folder, program=program).splitlines(), *lines]
+        lines = [*uv(*words, folder=folder, program=run.program).splitlines(), *lines]
     elif needs.source and needs.is_script:
-        exported = uv("export", "--script", needs.source, "--no-hashes", *_PLAIN, folder=folder, program=program)
+        exported = run("export", "--script", needs.source, "--no-hashes", *_PLAIN, folder=folder)
         lines = [*exported.splitlines(), *lines]
     elif needs.source:
         sources = [*needs.options, needs.source]
@@ -71,9 +108,9 @@ def resolve(needs: Needs, code: Path, *options: str, conda: Path | None = None, 
         text, provided = "\n".join((*needs.indexes, *lines)), list[str]()
         if conda:
             options = options or (f"--python={conda}/bin/python",)
-            provided, added = _on_top_of(conda, sources, text, folder, program)
+            provided, added = _on_top_of(conda, sources, text, folder, run)
             needs = replace(needs, preferred=needs.preferred or added)
-        lines = _compile([*options, *sources], text, needs.preferred, provided, folder=folder, program=program)
+        lines = _compile([*options, *sources], text, needs.preferred, provided, folder=folder, run=run)
     return "".join(f"{line}\n" for line in (*needs.indexes, *lines, *needs.local))
 
 
@@ -84,37 +121,65 @@ def _compile(
     excluded: Sequence[str],
     *,
     folder: Path,
-    program: str | Path,
+    run: Uv,
 ) -> list[str]:
     with TemporaryDirectory() as scratch:
         # uv keeps the versions that it finds in its output file, where they fit.
         result = Path(scratch, "versions.txt")
-        result.write_text("\n".join(preferred), "utf-8")
         # As pip does, it looks for a version in all indexes.
         options = ["--index-strategy=unsafe-best-match", *_PLAIN, f"--output-file={result}"]
         if excluded:
             Path(scratch, "excluded.txt").write_text("\n".join(excluded), "utf-8")
             options.append(f"--excludes={scratch}/excluded.txt")
-        uv("pip", "compile", *options, *words, "-", folder=folder, text=text, program=program)
-        return result.read_text("utf-8").splitlines()
+
+        def versions(released: Sequence[str]) -> str:
+            result.write_text("\n".join(preferred), "utf-8")
+            limits = [f"--prerelease-package={name}=disallow" for name in released]
+            run("pip", "compile", *options, *limits, *words, "-", folder=folder, text="\n".join([text, *released]))
+            return result.read_text("utf-8")
+
+        settings = _text_of(folder / "pyproject.toml") + _text_of(folder / "uv.toml")
+        if "UV_PRERELEASE" in os.environ or re.search(r"(?m)^prerelease(-package)? *= *[^tf ]", settings):
+            return versions([]).splitlines()
+        return _with_fewest_prereleases(versions, preferred).splitlines()
 
 
-def _on_top_of(
-    conda: Path, sources: Sequence[str], text: str, folder: Path, program: str | Path
-) -> tuple[list[str], list[str]]:
+def _with_fewest_prereleases(versions: Callable[[Sequence[str]], str], preferred: Sequence[str]) -> str:
+    """Replaces each pre-release for which a release fits. `versions` resolves with releases of the named packages.
+
+    To keep the newest numpy, uv takes an old beta of numba that has no upper bound. Forbidding all pre-releases would
+    not do: some packages have nothing else, and uv would go back by years to versions that do not require those.
+    """
+    released: list[str] = []
+    tried = set[str]()
+    locked = versions(released)
+    while names := {found[1] for found in _PRERELEASE.finditer(locked) if found[0] not in preferred} - tried:
+        name = min(names)
+        tried.add(name)
+        try:
+            locked = versions([*released, name])
+            released.append(name)
+        except UvError as error:
+            if "No solution found" not in error.said and not error.is_of_build:
+                raise
+    return locked
+
+
+def _on_top_of(conda: Path, sources: Sequence[str], text: str, folder: Path, run: Uv) -> tuple[list[str], list[str]]:
     """Returns the names of conda's Python packages that pip would leave in place, and the versions that it would add.
 
     Only `uv pip install` takes installed packages into account, and only `uv pip compile` tells their addresses.
     """
     python = f"--python={conda}/bin/python"
-    installed = json.loads(uv("pip", "list", python, "--format=json", folder=folder, program=program))
+    installed = json.loads(uv("pip", "list", python, "--format=json", folder=folder, program=run.program))
     words = ["pip", "install", python, "--dry-run", "--output-format=json", "--index-strategy=unsafe-best-match"]
     if sources:
         words += [*sources[:-1], "-r", sources[-1]]
-    changes = json.loads(uv(*words, "-r", "-", folder=folder, text=text, program=program) or "{}").get("changes", ())
+    changes = json.loads(run(*words, "-r", "-", folder=folder, text=text) or "{}").get("changes", ())
     new = {change["name"]: change.get("version") for change in changes if change["action"] != "uninstalled"}
     provided = [package["name"] for package in installed if package["name"] not in new]
-    return provided, [f"{name}=={version}" for name, version in new.items() if version]
+    pins = [f"{name}=={version}" for name, version in new.items() if version]
+    return provided, [pin for pin in pins if not _PRERELEASE.match(pin)]
 
 
 def shared_part(locked: str) -> str:
@@ -137,10 +202,10 @@ def create(environment: Path, options: Sequence[str] = ()) -> None:
         uv("pip", "install", "--no-config", "--no-index", f"--python={environment}", *options, *wheels, folder=WORK)
 
 
-def install(locked: str, environment: Path, folder: Path, options: Sequence[str] = ()) -> None:
+def install(locked: str, environment: Path, folder: Path, options: Sequence[str] = (), run: Uv = _UV) -> None:
     """Installs the packages that do not depend on the working tree."""
     words = ("pip", "install", "--no-deps", "--index-strategy=unsafe-first-match", f"--python={environment}")
-    uv(*words, *options, "-r", "-", folder=folder, text=headless(shared_part(locked)))
+    run(*words, *options, "-r", "-", folder=folder, text=headless(shared_part(locked)))
     for name in _OPENCV.findall(locked):
         _record_as_installed(name, environment)
 
@@ -176,13 +241,13 @@ def local_part(locked: str) -> list[str]:
     return [line for line in locked.splitlines() if _LOCAL.match(line)]
 
 
-def install_local(lines: Sequence[str], environment: Path, folder: Path) -> None:
+def install_local(lines: Sequence[str], environment: Path, folder: Path, options: Sequence[str], run: Uv) -> None:
     # These build tools would ask git for the version, but the history is not here.
     for name in ("SETUPTOOLS_SCM_PRETEND_VERSION", "PDM_BUILD_SCM_VERSION", "UV_DYNAMIC_VERSIONING_BYPASS"):
         os.environ.setdefault(name, "0.0.0")
     if lines:
         words = ("pip", "install", "--no-deps", "--link-mode=copy", f"--python={environment}")
-        uv(*words, "-r", "-", folder=folder, text="\n".join(lines))
+        run(*words, *options, "-r", "-", folder=folder, text="\n".join(lines))
 
 
 def check_out(locked: str, repositories: Sequence[str], environment: Path) -> list[Path]:

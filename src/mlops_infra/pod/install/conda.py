@@ -11,6 +11,7 @@ import subprocess
 import tarfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -32,6 +33,9 @@ _UNREACHABLE = (
     "Ask your administrator whether the nodes reach conda's channels. An offline site needs `mirror add --project` "
     "and `workbench.conda_mirror`."
 )
+_OPEN_ENDED = re.compile(r"(?:[\w/-]+::)?([\w.-]+) *(?:>=? *[\w.]+|\*)?")
+_BREAKING = ("mkl", "numpy", "setuptools")
+"""Dependencies whose later versions are known to break old packages that allow them."""
 _ACTIVATE = 'for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do . "$script"; done >&2; env -0'
 
 
@@ -72,7 +76,30 @@ class Micromamba:
                 if "Could not solve" not in error.problem:
                     raise
                 say("the exact versions of conda's packages conflict or are unavailable, so others are chosen")
+        if needs.as_of:
+            try:
+                return self._solve_as_of(needs, cuda)
+            except RunError as error:
+                if "Could not solve" not in error.problem:
+                    raise
+                say(f"conda's versions of {needs.as_of} conflict or are unavailable, so later ones are chosen")
         return self._solve(needs.conda, needs.channels, cuda)
+
+    def _solve_as_of(self, needs: Needs, cuda: str) -> list[Json]:
+        """micromamba takes no date. So the named packages get upper bounds, and most of their dependencies follow."""
+        names = [found[1].lower() for found in map(_OPEN_ENDED.fullmatch, needs.conda) if found]
+        end = datetime.fromisoformat(f"{needs.as_of}T23:59:59+00:00").timestamp()
+        listed = self._run("search", *self._channel_options(needs.channels), *sorted({*names, *_BREAKING}))
+        bounds: dict[str, str] = {}
+        for record in listed["result"]["pkgs"]:  # The highest version comes first.
+            if 0 < record.get("timestamp", 0) <= end:
+                bounds.setdefault(record["name"], f"{record['name']}<={record['version']}")
+        wanted = [*needs.conda, *(bounds[name] for name in names if name in bounds)]
+        packages = self._solve(wanted, needs.channels, cuda)
+        later = {package["name"] for package in packages if package.get("timestamp", 0) > end}
+        if further := [bounds[name] for name in _BREAKING if name in later and name in bounds and name not in names]:
+            return self._solve([*wanted, *further], needs.channels, cuda)
+        return packages
 
     def install(self, locked: str, environment: Path, *options: str) -> None:
         with TemporaryDirectory() as scratch:
@@ -81,11 +108,13 @@ class Micromamba:
             self._run("create", f"--prefix={environment}", f"--file={file}", *options)
 
     def _solve(self, specifications: Sequence[str], channels: Sequence[str], cuda: str) -> list[Json]:
-        words = ["create", "--dry-run", f"--prefix={self.folder}/planned", "--override-channels"]
-        words += [f"--channel-alias={self.address}", *(f"--channel={channel}" for channel in channels)]
-        # It would trust its copy of a channel's list for a while, and miss what was just added to a mirror.
-        words.append("--repodata-ttl=0")
+        words = ["create", "--dry-run", f"--prefix={self.folder}/planned", *self._channel_options(channels)]
         return list(self._run(*words, *specifications, CONDA_OVERRIDE_CUDA=cuda)["actions"]["LINK"])
+
+    def _channel_options(self, channels: Sequence[str]) -> list[str]:
+        named = [f"--channel={channel}" for channel in channels]
+        # It would trust its copy of a channel's list for a while, and miss what was just added to a mirror.
+        return ["--override-channels", f"--channel-alias={self.address}", *named, "--repodata-ttl=0"]
 
     def _run(self, *words: str, **variables: str) -> Json:
         command = [str(self._program()), *words, "--yes", "--json", "--no-rc", f"--root-prefix={self.folder}/root"]

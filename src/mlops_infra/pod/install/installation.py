@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -13,13 +14,17 @@ from pathlib import Path
 
 from mlops_infra.pod.common import environment
 from mlops_infra.pod.common.contract import CONDA_LOCK, CONDA_MIRROR, PYTHON_LOCK, Needs, Order
-from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, WORK
+from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, OFFERED_AS_OF, WORK
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.install import cloning, conda, cuda, stored_environment
+from mlops_infra.pod.install.builds import Installer, settings_of_builds
 from mlops_infra.pod.install.stored_environment import Base
 from mlops_infra.pod.node_cache import cache
+
+_WELL_KNOWN = re.compile(r"(?m)^(?:jax|numpy|tensorflow|torch|transformers)==\S+")
 
 
 @dataclass(frozen=True)
@@ -55,6 +60,17 @@ class Installation:
 
     def install(self) -> Installed:
         """Raises RunError."""
+        try:
+            return self._install_all()
+        except UvError as error:
+            day = self.order.recipe.tags.get(OFFERED_AS_OF)
+            if day and error.is_of_build and not error.lacks_torch:
+                error.remedy = (
+                    f"For the Python and build tools of the project's time, add --as-of {day}. {error.remedy}"
+                )
+            raise
+
+    def _install_all(self) -> Installed:
         needs = self.needs
         shutil.rmtree(ENVIRONMENT, ignore_errors=True)
         of_conda, base = "", None
@@ -62,26 +78,35 @@ class Installation:
             of_conda = self._locked(CONDA_LOCK, self._resolve_conda)
             cuda.check_driver(of_conda, self.driver())
             base = self._conda_environment(of_conda)
-        locked = self._locked(PYTHON_LOCK, lambda: environment.resolve(needs, CODE, conda=base))
+        locked = self._locked(PYTHON_LOCK, lambda: environment.resolve(needs, CODE, conda=base, say=self.say))
         cuda.check_driver(locked, self.driver())
         packages = of_conda + environment.shared_part(locked)
+        if needs.as_of and (chosen := _WELL_KNOWN.findall(locked)):
+            self.say(f"the versions as of {needs.as_of} include {', '.join(chosen)}")
+        installer = Installer(
+            uv=Uv(as_of=needs.as_of, say=self.say),
+            code=CODE,
+            folder=CODE / needs.folder,
+            packages=packages,
+            settings=settings_of_builds(packages, self.order.recipe.env, self.driver),
+        )
         original = None
         shared = None
         if self.order.rollout:
-            shared = self._for_release(locked, packages)
+            shared = self._for_release(installer, locked, packages)
         else:
-            original = self._cached(locked, of_conda, base)
+            original = self._cached(installer, locked, of_conda, base)
             cloning.clone(original, ENVIRONMENT)
             self._check_torch(packages)
-        self._install_project(locked)
+        self._install_project(installer, locked)
         self._make_reachable()
         return Installed(self._variables(), original, shared, packages)
 
-    def _for_release(self, locked: str, packages: str) -> Base | None:
+    def _for_release(self, installer: Installer, locked: str, packages: str) -> Base | None:
         """Returns the stored environment. An older platform gets none, because its `ml collect` would delete it."""
         needs = self.needs
         folder = f"{self.order.identity.experiment_id}/versions"
-        key = stored_environment.key_of(packages, has_gpus=bool(self.order.recipe.gpus))
+        key = stored_environment.key_of(packages + installer.variant, has_gpus=bool(self.order.recipe.gpus))
         path = stored_environment.find(self.tracking, folder, key)
         if path:
             self.say("its packages are stored already")
@@ -90,7 +115,7 @@ class Installation:
             return Base(path, {})
         if not needs.conda:
             environment.create(ENVIRONMENT, ["--link-mode=copy"])
-        self._install(locked, ENVIRONMENT, "--link-mode=copy")
+        self._install(installer, locked, ENVIRONMENT, "--link-mode=copy")
         self._check_torch(packages)
         if not self.order.keeps_folders:
             return None
@@ -136,37 +161,39 @@ class Installation:
         # Its programs have its path compiled in, so it stays in use beside its clones.
         return cache.environment_for(locked, install, cache.CACHE, self.say)
 
-    def _cached(self, locked: str, of_conda: str, base: Path | None) -> Path:
+    def _cached(self, installer: Installer, locked: str, of_conda: str, base: Path | None) -> Path:
         def install(prefix: Path) -> None:
             if base:
                 cloning.clone(base, prefix)
             else:
                 environment.create(prefix)
-            self._install(locked, prefix)
+            self._install(installer, locked, prefix)
 
         # The first word keeps these apart from those of release 0.3, which its runs change.
-        key = f"cloned {of_conda or sys.version}{environment.shared_part(locked)}"
+        key = f"cloned {of_conda or sys.version}{environment.shared_part(locked)}{installer.variant}"
         return cache.environment_for(key, install, cache.CACHE, self.say)
 
-    def _install(self, locked: str, prefix: Path, *options: str) -> None:
+    def _install(self, installer: Installer, locked: str, prefix: Path, *options: str) -> None:
         if count := locked.count("=="):
             self.say(f"installing the packages ({count}) on {os.environ['NODE']}")
-        environment.install(locked, prefix, CODE / self.needs.folder, options)
+        installer.install(locked, prefix, *options)
 
-    def _install_project(self, locked: str) -> None:
+    def _install_project(self, installer: Installer, locked: str) -> None:
         """Installs the packages of the working tree. Those that the project's files do not ask for may fail."""
         needs, folder = self.needs, CODE / self.needs.folder
         asked_for = environment.local_part(locked)
         for line in needs.local:
             asked_for.remove(line)
         clones = environment.check_out(locked, needs.editable, ENVIRONMENT)
-        environment.install_local([*asked_for, *(f"-e {clone}" for clone in clones)], ENVIRONMENT, folder)
+        installer.install_local([*asked_for, *(f"-e {clone}" for clone in clones)], ENVIRONMENT)
         # `setup.py develop` put all of such a clone on the path, and old projects import what its setup.py leaves out.
         paths = [*(CODE / path for path in needs.paths), *clones]
         try:
-            environment.install_local([line for line in needs.local if line not in asked_for], ENVIRONMENT, folder)
+            installer.install_local([line for line in needs.local if line not in asked_for], ENVIRONMENT)
         except RunError as error:
             self.say(f"the project's own package cannot be built, so it is imported from its folder: {_gist(error)}")
+            if not isinstance(error, UvError) or error.lacks_torch:
+                self.say(error.remedy)
             paths += [folder, folder / "src"]
         if paths:
             (environment.library_of(ENVIRONMENT) / "mlops.pth").write_text(
