@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(1800),
-    pytest.mark.covers("client/project", "pod/install"),
+    pytest.mark.covers("client/project", "pod/install", "pod/common/build_tools.py", "pod/common/uv_program.py"),
     pytest.mark.independent,
 ]
 
@@ -54,6 +54,29 @@ SERVES = """
 
     HTTPServer(("", 8000), Handler).serve_forever()
 """
+EXTENSION = {
+    "setup.py": """
+        from setuptools import setup
+        from torch.utils.cpp_extension import BuildExtension, CppExtension
+
+        extension = CppExtension("shop._C", ["twice.cpp"], extra_compile_args=["-O0", "-g0"])
+        setup(name="shop", packages=["shop"], ext_modules=[extension], cmdclass={"build_ext": BuildExtension})
+    """,
+    "twice.cpp": """
+        #include <Python.h>
+        #include <ATen/core/Tensor.h>
+        #include <torch/library.h>
+
+        at::Tensor twice(const at::Tensor& x) { return x.add(x); }
+        TORCH_LIBRARY(shop, library) { library.def("twice", twice); }
+
+        static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "_C"};
+        PyMODINIT_FUNC PyInit__C(void) { return PyModule_Create(&definition); }
+    """,
+    "shop/__init__.py": "",
+    # PyPI's torch would bring gigabytes of CUDA.
+    "environment.yml": "dependencies: [python=3.13, 'pytorch=*=cpu_generic*']",
+}
 TERMINAL = """
     import json, os, sys, urllib.request
     from websocket import create_connection
@@ -89,6 +112,30 @@ def test_the_python_is_one_for_which_the_pins_have_wheels(ada, pin, python):
     done = ada("run", "python", "train.py")
     assert done.stdout.endswith(f"Python {python}\n")
     assert (f"using Python {python}, because 3.13 has no wheels of {pin}" in done.stderr) == (python != "3.13")
+
+
+def test_an_old_project_gets_the_versions_of_its_time(ada):
+    # This Jinja imports a function that MarkupSafe removed in 2022.
+    ada.write("requirements.txt", "jinja2==2.11.3")
+    ada.write("train.py", f"import jinja2\n{VERSION}")
+    commit = "GIT_COMMITTER_DATE=2021-12-01T12:00:00Z git -c user.name=a -c user.email=a@example.test commit -qm first"
+    ada.shell(f"git init -q && git add . && {commit}")
+    ada.mirror()
+    done = ada("run", "python", "train.py", rc=1)
+    assert "soft_unicode" in done.stdout and "add --as-of 2021-12-01" in done.stderr
+    ada.mirror("--as-of=commit")
+    assert ada("run", "--as-of=2021-12-01", "python", "train.py").stdout.endswith("Python 3.9\n")
+
+
+def test_an_extension_of_torch_is_built_once_for_the_node(ada):
+    for name, text in EXTENSION.items():
+        ada.write(name, text)
+    ada.mirror()
+    for number in (1, 2):
+        ada.write("train.py", f"import torch, shop._C; print(torch.ops.shop.twice(torch.tensor({number})))")
+        said = ada("run", "python", "train.py", timeout=900).stdout
+        assert said.endswith(f"tensor({2 * number})\n")
+    assert "with the installed torch" not in said
 
 
 def test_the_newest_python(lab, ada):
