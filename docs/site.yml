@@ -25,6 +25,7 @@ nav:
           - how-to/schedule.md
           - how-to/log-a-run.md
           - how-to/from-slurm.md
+          - how-to/older-projects.md
           - how-to/own-image.md
       - Serve:
           - how-to/serve.md

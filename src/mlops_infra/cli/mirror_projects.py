@@ -63,11 +63,13 @@ class Additions:
     def add_project(self, project: Path, packages: Sequence[str]) -> None:
         """Adds what `mlops run` installs for a folder or a script, with these values of --with. Raises InfraError."""
         here = project if project.is_dir() else project.parent
-        options = with_defaults(Options(python=self.python, packages=packages), "run", here, self.say.note)
+        options = with_defaults(
+            Options(python=self.python, as_of=self.as_of, packages=packages), "run", here, self.say.note
+        )
         tree, words = read_tree(here), [] if project.is_dir() else [project.name]
         index = Index(os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL") or PYPI)
         plan = plan_environment(
-            tree, words, options.packages, python=options.python, index=index, say=self.say.note, as_of=self.as_of
+            tree, words, options.packages, python=options.python, index=index, say=self.say.note, as_of=options.as_of
         )
         if not (plan.is_declared or options.packages):
             self.say.note(f"{project} names no dependencies; if a script has them in its header, give its path")

@@ -38,6 +38,7 @@ class Options:
     secrets: Sequence[str] = ()
     packages: Sequence[str] = ()
     python: str = ""
+    as_of: str = ""
     image: str = ""
     experiment: str = ""
     with_mlops: bool = False
@@ -54,8 +55,9 @@ class Options:
         for name in ("data", "secrets", "packages"):
             check_words(name, getattr(self, name))
         check_words("python, image and experiment", [self.python, self.image, self.experiment])
-        if self.image and (self.python or self.packages):
-            raise UsageError("With --image nothing is installed", remedy="Leave out --with and --python.")
+        if self.image and (self.python or self.packages or self.as_of):
+            raise UsageError("With --image nothing is installed", remedy="Leave out --with, --python and --as-of.")
+        check_type("as_of", self.as_of, str, 'a string such as "2023-07-24"')
         check_type("with_mlops", self.with_mlops, bool, "True or False")
         if self.image and self.with_mlops:
             raise UsageError("With --image nothing is installed, not even `mlops`", remedy="Give it to the inner runs.")
@@ -71,7 +73,7 @@ class Options:
     @property
     def changes_environment(self) -> bool:
         """Whether these options give the program other packages, variables or data."""
-        installs = self.packages or self.python or self.image or self.with_mlops
+        installs = self.packages or self.python or self.as_of or self.image or self.with_mlops
         return bool(self.data or self.env or self.secrets or installs)
 
     def limits(self) -> dict[str, Any]:

@@ -106,6 +106,7 @@ def run(
     secret: list[str] = shared.SECRET,
     packages: list[str] = shared.WITH,
     python: str = shared.PYTHON,
+    as_of: str = shared.AS_OF,
     image: str = shared.IMAGE,
     experiment: str = shared.EXPERIMENT,
     again: str = typer.Option(
@@ -163,7 +164,7 @@ def run(
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, nodes=nodes, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
-        experiment=experiment, name=name, with_mlops=with_mlops,
+        experiment=experiment, name=name, as_of=as_of, with_mlops=with_mlops,
     )  # fmt: skip
     if every is None and (time_zone or deadline or keep_last is not None):
         raise UsageError(
@@ -213,6 +214,7 @@ def notebook(
     secret: list[str] = shared.SECRET,
     packages: list[str] = shared.WITH,
     python: str = shared.PYTHON,
+    as_of: str = shared.AS_OF,
     image: str = shared.IMAGE,
     experiment: str = shared.EXPERIMENT,
     save_limit: str | None = shared.SAVE_LIMIT,
@@ -231,7 +233,7 @@ def notebook(
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
-        experiment=experiment, name=name,
+        experiment=experiment, name=name, as_of=as_of,
     )  # fmt: skip
     if id_ and (any(options.limits().values()) or options.changes_environment or name or detach or dry_run):
         raise UsageError("A running notebook cannot be changed", remedy=f"mlops notebook {id_}")
@@ -248,7 +250,7 @@ def notebook(
         return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
     options = with_defaults(options, "notebook", Path(), screen.say)
     recipe = replace(options.recipe("notebook", COMMAND), idle=idle_seconds, tags={"mlops.command": "notebook"})
-    submission = Submission.of_tree(session, recipe, [*PACKAGES, *options.packages], Path(), screen.say)
+    submission = Submission.of_tree(session, recipe, [*PACKAGES, *options.packages], Path(), screen.say, options.as_of)
     if dry_run:
         screen.objects(submission.draft())
         return 0

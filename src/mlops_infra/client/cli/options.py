@@ -32,6 +32,9 @@ WITH = typer.Option(
     help="Install this too: a package, conda:PACKAGE, .[EXTRA], or a file of them (repeatable).",
 )
 PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
+AS_OF = typer.Option(
+    "", "--as-of", metavar="DATE", help="Use the packages and Python of this day; `commit` is that of the last commit."
+)
 IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and install nothing.")
 EXPERIMENT = typer.Option(
     "", "--experiment", metavar="NAME", help="The MLflow experiment. Default: the script's, or the project's name."

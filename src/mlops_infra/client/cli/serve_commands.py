@@ -61,6 +61,7 @@ def serve(
     secret: list[str] = shared.SECRET,
     packages: list[str] = shared.WITH,
     python: str = shared.PYTHON,
+    as_of: str = shared.AS_OF,
     image: str = shared.IMAGE,
     resume: str = typer.Option("", "--resume", metavar="ID", help="Add the files of that run to the project's."),
     detach: bool = shared.DETACH,
@@ -77,7 +78,7 @@ def serve(
                mlops serve --name shop --port 8000 -- uvicorn app:app
     """
     options = Options(
-        gpus=gpus, cpus=cpus, memory=memory, data=data,
+        gpus=gpus, cpus=cpus, memory=memory, data=data, as_of=as_of,
         env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
     )  # fmt: skip
     # --keep has to tell a default from the same value that was typed.

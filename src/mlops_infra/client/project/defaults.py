@@ -12,10 +12,22 @@ from mlops_infra.client.project.files import toml
 from mlops_infra.client.project.tree import root_of
 from mlops_infra.errors import ConfigError, UsageError
 
-_SINGLE = ("gpus", "cpus", "memory", "nodes", "time", "priority", "save-limit", "python", "image", "experiment")
+_SINGLE = (
+    "gpus",
+    "cpus",
+    "memory",
+    "nodes",
+    "time",
+    "priority",
+    "save-limit",
+    "python",
+    "as-of",
+    "image",
+    "experiment",
+)
 _FIELDS = {key: key.replace("-", "_") for key in (*_SINGLE, "data", "env")} | {"with": "packages"}
 """The field of `Options` for each key. There is none for --secret: a stranger's project could take any variable."""
-_KEYS = {"run": {*_FIELDS}, "notebook": _FIELDS.keys() - {"nodes"}, "release": {"with", "python", "image"}}
+_KEYS = {"run": {*_FIELDS}, "notebook": _FIELDS.keys() - {"nodes"}, "release": {"with", "python", "as-of", "image"}}
 """What counts for each kind. An endpoint must not hold the GPUs that a training needs."""
 
 
@@ -42,8 +54,8 @@ def merged_with(options: Options, defaults: Options, fields: Iterable[str]) -> t
     """Returns the options with these fields of the defaults, and the names of those that have counted."""
     # What was typed goes first, also in the choice between an image and packages.
     if options.image:
-        fields = [name for name in fields if name not in ("packages", "python")]
-    elif options.packages or options.python:
+        fields = [name for name in fields if name not in ("packages", "python", "as_of")]
+    elif options.packages or options.python or options.as_of:
         fields = [name for name in fields if name != "image"]
     merged: dict[str, Any] = {}
     for name in fields:

@@ -21,6 +21,7 @@ from mlops_infra.client.base.login import home, outer_run
 from mlops_infra.client.base.room import Taken, platform_requests, refuse_without_room, with_companions
 from mlops_infra.client.base.run_options import Options
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
+from mlops_infra.client.project.as_of import COMMIT
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.files import scripts_among
@@ -165,7 +166,13 @@ class Submission:
 
     @classmethod
     def of_tree(
-        cls, session: Session, recipe: Recipe, packages: Sequence[str], folder: Path, say: Callable[[str], None]
+        cls,
+        session: Session,
+        recipe: Recipe,
+        packages: Sequence[str],
+        folder: Path,
+        say: Callable[[str], None],
+        as_of: str = "",
     ) -> Submission:
         """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
         is_release, typed = recipe.kind == "release", recipe.command
@@ -179,13 +186,15 @@ class Submission:
         if not recipe.image:
             packages = [*packages, *command.packages]
             index = _index_of(session, recipe)
-            plan = plan_environment(tree, command.words, packages, python=recipe.python, index=index, say=say)
+            plan = plan_environment(
+                tree, command.words, packages, python=recipe.python, index=index, say=say, as_of=as_of
+            )
+            recipe = replace(recipe, tags=recipe.tags | plan.tags)
             if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
                 name_missing_imports(tree, command.words, plan, say)
             recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
         usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
-        if outer := outer_run():
-            around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
+        if outer:
             usual_experiment = around.experiment
             origin = origin or {key: value for key, value in around.tags.items() if ".git." in key}
             if recipe.needs:

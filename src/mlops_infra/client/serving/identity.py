@@ -22,6 +22,8 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> 
     program = {name: fields[name] for name in (*_OF_RECIPE, *_OF_RESOURCES)}
     options = {name: value for name, value in asdict(serving).items() if name not in _OF_THE_RELEASE}
     packages = sorted(serving.options.get("packages", ()))
+    if day := serving.options.get("as_of"):
+        program["as_of"] = day
     salt = ""
     if recipe.secrets:
         # Viewers can read the digest, and must not be able to try passwords against it. They cannot read a Secret.

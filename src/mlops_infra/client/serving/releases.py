@@ -119,6 +119,8 @@ class NewVersion:
             serving = replace(serving, usual_cpus=COMPACT_REPLICA_CPUS)
         if is_own:
             options = with_defaults(options, "release", folder, say)
+        elif options.as_of:
+            raise UsageError("--as-of is only for a command", remedy="Pin the packages of a model with --with.")
         recipe = replace(options.recipe("release", words), experiment="mlops-endpoints")
         if is_model(words):
             recipe = model_recipe(session, words[0], name, endpoint.value("batch"), recipe, options, say)
@@ -137,7 +139,7 @@ class NewVersion:
                 has_engine_metrics=engine.has_metrics, model_name=files.name, model_path=engine.path,
             )  # fmt: skip
         else:
-            submission = Submission.of_tree(session, recipe, options.packages, folder, say)
+            submission = Submission.of_tree(session, recipe, options.packages, folder, say, options.as_of)
             if endpoint.sticky is None and (library := _library_with_sessions(submission)):
                 say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
                 serving = replace(serving, is_sticky=True)
