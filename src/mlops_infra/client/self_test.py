@@ -17,7 +17,9 @@ from mlops_infra.client.runs.runs import own_jobs, run_of, stop
 from mlops_infra.client.serving.endpoints import releases_under_way
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
+from mlops_infra.pod.common.program import GPU_QUERY
 from mlops_infra.pod.common.web import RequestError, repeated, unavailable
+from mlops_infra.pod.install.cuda import gpus_in, torch_for
 
 NAME = "mlops-infra-smoke"
 """The name of the grant, the experiment and the endpoint."""
@@ -133,12 +135,14 @@ class SelfTest:
         if found is None:
             raise InfraError(f"{node} is not in the cluster", remedy="mlops-infra up")
         options = Options(gpus=gpu_option_for(Node(found)), experiment=NAME)
-        query = ["nvidia-smi", "--query-gpu=name,driver_version", "--format=csv,noheader,nounits"]
-        gpu, _, driver = self._output_on(node, query, options, _SECONDS, marker=", ").rpartition(", ")
-        self.facts.append(f"{node}: {gpu}, driver {driver}")
-        if gpu.startswith(_STAND_IN):
+        answer = self._output_on(node, ["sh", "-c", GPU_QUERY], options, _SECONDS, marker=", ")
+        gpus = gpus_in(answer)
+        if not gpus:
+            raise InfraError(f"nvidia-smi has named no GPU on {node}", details=answer, remedy="mlops-infra doctor")
+        self.facts.append(f"{node}: {gpus[0].name}, driver {answer.partition(',')[0]}")
+        if gpus[0].name.startswith(_STAND_IN):
             raise SkippedError("a run gets the lab's stand-in for a GPU, which cannot compute")
-        options = replace(options, memory="4G", packages=["torch"])
+        options = replace(options, memory="4G", packages=[torch_for(gpus[0])])
         return self._output_on(node, ["python", "gpu_check.py"], options, _SECONDS_WITH_TORCH, marker=" with CUDA ")
 
     def clean_up(self) -> list[str]:
@@ -184,7 +188,7 @@ class SelfTest:
         lines = self._log(self._finish(run_of(submission.start()), seconds))
         found = [line for line in lines if marker in line and not line.startswith("mlops:")]
         if not found:
-            raise InfraError(f"{command[0]} has not named the GPU", details="\n".join(lines[-15:]))
+            raise InfraError(f"The run on {node} has not named the GPU", details="\n".join(lines[-15:]))
         return found[-1]
 
     def _finish(self, run: Run, seconds: int = _SECONDS) -> Run:

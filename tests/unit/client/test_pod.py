@@ -12,7 +12,7 @@ import pytest
 from mlops_infra.pod.common import log
 from mlops_infra.pod.common.environment import headless, shared_part
 from mlops_infra.pod.common.job import RunError, refuse_another_eviction
-from mlops_infra.pod.install.cuda import check_driver, check_torch
+from mlops_infra.pod.install.cuda import check_driver
 from mlops_infra.pod.watchdogs import disk
 
 POD = Path(log.__file__).parents[1]
@@ -42,20 +42,6 @@ def test_only_an_old_driver_is_refused(line, oldest):
     check_driver("torch==2.9+cpu", "470.1")
     with pytest.raises(RunError, match=f"driver {oldest}. This node has {oldest - 1}"):
         check_driver(f"a==1\n{line}\n", f"{oldest - 1}.01\n")
-
-
-@pytest.mark.parametrize(
-    ("cuda", "locked", "outcome"),
-    [("'12.8'", "", "nothing"), ("None", "torch==2.9.0\n", "error"), ("None", "jax-cuda12-plugin==1\n", "notice")],
-)
-def test_gpus_never_get_a_torch_for_the_cpu_silently(write, cuda, locked, outcome):
-    library, said = write({"torch/version.py": f"__version__ = '2.9.0'\ncuda: Optional[str] = {cuda}\n"}), []
-    if outcome == "error":
-        with pytest.raises(RunError, match="built for the CPU"):
-            check_torch(library, locked, said.append)
-    else:
-        check_torch(library, locked, said.append)
-    assert bool(said) == (outcome == "notice")
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,11 @@ from threading import Event, Thread
 from mlops_infra.pod.common.open_files import END_OF_LISTING, LISTING, Access, accesses_in
 
 _GAVE_UP = 75
+GPU_QUERY = (
+    "nvidia-smi --query-gpu=driver_version,compute_cap,name --format=csv,noheader 2>&1"
+    " || nvidia-smi --query-gpu=driver_version,name --format=csv,noheader 2>&1"
+)
+"""A shell command that describes the GPUs. Old drivers do not know `compute_cap`."""
 
 
 def shell_script(control: PurePath, driver: PurePath) -> str:
@@ -25,7 +30,7 @@ def shell_script(control: PurePath, driver: PurePath) -> str:
     folder = control.as_posix()
     return f"""\
 trap 'exit 143' TERM
-echo "$(nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>&1)" >{driver.as_posix()}
+echo "$({GPU_QUERY})" >{driver.as_posix()}
 tenths=6000
 until [ -p {folder}/alive ]; do [ $((tenths -= 1)) -gt 0 ] || exit {_GAVE_UP}; sleep 0.1; done
 exec 3<>{folder}/alive 4<{folder}/alive 3>&-

@@ -21,6 +21,7 @@ from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.install import cloning, conda, cuda, stored_environment
 from mlops_infra.pod.install.builds import Installer, settings_of_builds
+from mlops_infra.pod.install.frameworks import check_frameworks
 from mlops_infra.pod.install.stored_environment import Base
 from mlops_infra.pod.node_cache import cache
 
@@ -126,7 +127,7 @@ class Installation:
 
     def _check_torch(self, packages: str) -> None:
         if self.order.recipe.gpus:
-            cuda.check_torch(environment.library_of(ENVIRONMENT), packages, self.say)
+            check_frameworks(environment.library_of(ENVIRONMENT), packages, self.driver(), self.order.recipe, self.say)
 
     def _locked(self, name: str, resolve: Callable[[], str]) -> str:
         """Returns the versions of the run's first pod, which records them."""
