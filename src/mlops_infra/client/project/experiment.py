@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from mlops_infra.client.project.files import path_of
+from mlops_infra.client.project.files import lenient_text_of, path_of
 from mlops_infra.client.project.tree import Tree
 
 
@@ -14,10 +14,14 @@ def own_experiment(tree: Tree, command: Sequence[str]) -> str | None:
 
     MLflow refuses to continue a run in another experiment than the chosen one.
     """
-    scripts = [path_of(tree, word) for word in command]
-    for names in (scripts, [name for name in tree.files if name.endswith(".py")]):
-        code = b"\n".join(tree.files.get(name, b"") for name in names).decode(errors="replace")
+    scripts = "\n".join(lenient_text_of(tree, path_of(tree, word)) for word in command)
+    project = "\n".join(lenient_text_of(tree, name) for name in tree.files if name.endswith(".py"))
+    for code in (scripts, project):
         calls = re.findall(r"""\bset_experiment\(\s*(?:(?:experiment_name\s*=\s*)?["']([^"'\\]+)["']\s*\))?""", code)
         if calls:
             return calls[0] if calls[0] and len(set(calls)) == 1 else None
+    # Optuna's callback starts a run for each trial, in the study's experiment. Code of the project may log around it.
+    has_callback = re.search(r"optuna[._]integration[\w.]*(\.| import [\w, ]*| import \([^)]*)MLflowCallback", scripts)
+    if has_callback and not re.search(r"\b(import|from) ([\w.]+, *)*mlflow\b|MLFLOW_RUN_ID", project):
+        return None
     return ""
