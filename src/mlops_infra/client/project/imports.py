@@ -12,20 +12,9 @@ from pathlib import PurePosixPath
 
 from mlops_infra.client.project.files import scripts_among
 from mlops_infra.client.project.tree import Tree
+from mlops_infra.pod.common.providers import REMOVED_MODULES
 
-_PACKAGES = {
-    "attr": "attrs", "bs4": "beautifulsoup4", "Bio": "biopython", "Crypto": "pycryptodome", "cv2": "opencv-python",
-    "dateutil": "python-dateutil", "docx": "python-docx", "dotenv": "python-dotenv", "faiss": "faiss-cpu",
-    "fitz": "pymupdf", "git": "gitpython", "google": "protobuf", "haiku": "dm-haiku", "hydra": "hydra-core",
-    "imblearn": "imbalanced-learn", "jwt": "pyjwt", "mpl_toolkits": "matplotlib", "open_clip": "open-clip-torch",
-    "PIL": "pillow", "pkg_resources": "setuptools<81", "psycopg2": "psycopg2-binary", "pylab": "matplotlib",
-    "pywt": "pywavelets", "ruamel": "ruamel.yaml", "serial": "pyserial", "skimage": "scikit-image",
-    "sklearn": "scikit-learn", "skopt": "scikit-optimize", "umap": "umap-learn", "whisper": "openai-whisper",
-    "yaml": "pyyaml", "zmq": "pyzmq", "absl": "absl-py", "IPython": "ipython",
-}  # fmt: skip
-"""The well-known modules whose packages have other names."""
-_REMOVED = {"asynchat", "asyncore", "audioop", "cgi", "crypt", "distutils", "imghdr", "imp", "lib2to3", "pipes"}
-_GIVEN = sys.stdlib_module_names | _REMOVED | {"pip", "annotationlib", "compression"}
+_GIVEN = sys.stdlib_module_names | REMOVED_MODULES | {"pip", "annotationlib", "compression"}
 """The modules that one of the supported Pythons has, whichever this machine runs."""
 _MOST_FILES = 200
 
@@ -38,10 +27,6 @@ class Imports:
     """Those without which the script fails at once."""
     possible: list[str] = field(default_factory=list)
     """Those in a function or under a condition."""
-
-
-def package_of(module: str) -> str:
-    return _PACKAGES.get(module, module.replace("_", "-").lower())
 
 
 def imports_of(tree: Tree, scripts: Sequence[str]) -> Imports:

@@ -16,10 +16,11 @@ from packaging.utils import canonicalize_name
 from mlops_infra.client.project import requirements, uv_project
 from mlops_infra.client.project.conda_files import conda_file_in, is_conda_file
 from mlops_infra.client.project.files import lenient_text_of, scripts_among, table_of, tool, upwards
-from mlops_infra.client.project.imports import imports_of, package_of
+from mlops_infra.client.project.imports import imports_of
 from mlops_infra.client.project.own_package import readmes_in
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.contract import Needs
+from mlops_infra.pod.common.providers import package_of
 from mlops_infra.pod.common.text import some_of
 
 _LIST = re.compile(r"(requirements?|\breqs)[^/]*(/[^/]+)?\.(txt|in)$", re.IGNORECASE)

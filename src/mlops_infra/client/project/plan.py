@@ -14,7 +14,7 @@ from mlops_infra.client.project import requirements
 from mlops_infra.client.project.as_of import day_of, offer_day
 from mlops_infra.client.project.conda_files import FORGE, name_in
 from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
-from mlops_infra.client.project.imports import imports_from_above, imports_of, package_of
+from mlops_infra.client.project.imports import imports_from_above, imports_of
 from mlops_infra.client.project.nvcc import name_nvcc
 from mlops_infra.client.project.python import DEFAULT, WITH_IMAGE, choose_python, python_named
 from mlops_infra.client.project.sources import find_source
@@ -23,6 +23,7 @@ from mlops_infra.client.project.wheels import Index
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.environment import OFFERED_AS_OF
+from mlops_infra.pod.common.providers import package_of
 
 CONDA = "conda:"
 """The start of a value of --with that names a package of conda."""

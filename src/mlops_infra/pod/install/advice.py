@@ -1,0 +1,232 @@
+"""The cause of a program's failure, as far as its last output shows it, and the option that helps."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+from mlops_infra.pod.common import providers
+from mlops_infra.pod.common.build_tools import way_to_nvcc
+from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, OFFERED_AS_OF
+from mlops_infra.pod.common.job import DISK_REMEDY
+from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, gpus_in, torch_for
+
+DISK_IS_FULL = b"No space left on device"
+_MOST_READ = 2**16
+_MANAGERS = ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv")
+_NOT_PACKAGES = ("sudo", "apt", "apt-get", "yum", "brew", "module", "srun", "sbatch", "docker")
+_TRACEBACK = "Traceback (most recent call last)"
+_OF_A_CHILD = re.compile(r"ChildFailedError|CalledProcessError|ProcessExitedException")
+_NOT_FOUND = r": ([\w.+-]+): (?:command )?not found"
+_NOT_STARTED = (
+    r"in _execute_child\n(?:.*\n){1,3}.*No such file or directory: (?:PosixPath\()?'([\w.+-]+)'",
+    r"(?m)^(?:make(?:\[\d+\])?|(?:/usr/bin/)?env): \W?([\w.+-]+)\W?: (?:No such file or directory|Command not found)",
+)
+_NO_LIBRARY = r"(?:Error|error while loading shared libraries)\b.*?\b(lib[\w+.-]+?)(\.so[\d.]*): cannot open shared"
+_OTHER_VERSION = re.compile(
+    r"ImportError: |AttributeError: module '[\w.]+' has no attribute|numpy\.\w+ size changed|_ARRAY_API not found"
+    r"|was removed in the NumPy|Descriptors cannot (not )?be created directly|Weights only load failed"
+    r"|RuntimeError: (Failed to import|Numpy is not available|operator torchvision::nms does not exist)"
+)
+_FAILS_IN_IMPORT = re.compile(r'\bimport .*\n(?:.*[~^]\n)?.*/site-packages/.*", line \d+, in <module>')
+
+
+class Advice(NamedTuple):
+    """Both are empty if the cause is unknown."""
+
+    problem: str = ""
+    remedy: str = ""
+
+
+def last_output(tail: bytes, log: Path) -> str:
+    """Returns the tail of a log, and more of it if a launcher's report may have displaced the error of its child."""
+    text = tail.decode(errors="replace")
+    if not (_OF_A_CHILD.search(text) or "Root Cause (first observed failure)" in text):
+        return text
+    with log.open("rb") as file:
+        file.seek(max(log.stat().st_size - _MOST_READ, 0))
+        # With a full disk the file lacks the tail.
+        return file.read().removesuffix(tail).decode(errors="replace") + text
+
+
+def explain_failure(output: str, code: int, recipe: Recipe, report: str) -> Advice:
+    """Returns the advice for a program that has ended with this code. `report` is what nvidia-smi has said."""
+    if code == 127 and (names := re.findall(_NOT_FOUND, output)):
+        return _for_program(names[-1], recipe)
+    if DISK_IS_FULL.decode() in output:
+        return Advice("The disk, or /dev/shm, is full.", DISK_REMEDY)
+    if "CUDA out of memory" in output:
+        return Advice("The GPU ran out of memory.", "Use smaller batches, or a smaller model.")
+    error = _last_error(output)
+    return _for_mlflow(error, recipe) or explain_packages(error, recipe, report) or Advice()
+
+
+def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | None:
+    """Returns the advice for an error that other packages would mend."""
+    if "no kernel image is available" in error:
+        return _for_kernels(recipe, report)
+    if re.search(r"(Error|Exception): (CUDA_HOME (env|does not)|.*No such file or directory: \S*/nvcc)", error):
+        return _for_program("nvcc", recipe)
+    if libraries := re.findall(_NO_LIBRARY, error):
+        name, suffix = libraries[-1]
+        return _for_library(name, suffix, recipe)
+    for message, (what, package) in providers.IN_MESSAGES.items():
+        if re.search(rf"(Error|Exception|NotFound)\b.*{message}", error):
+            return Advice(f"{what} is not installed.", _adding(package, recipe))
+    if advice := _for_import(error, recipe):
+        if date := recipe.tags.get(OFFERED_AS_OF):
+            offer = f"The packages may be newer than the project. For the versions of its time, add --as-of {date}."
+            return Advice(advice.problem, f"{advice.remedy} {offer}")
+        return advice
+    names = [name for pattern in _NOT_STARTED for name in re.findall(pattern, error)]
+    # Scripts go on after a missing program, so it need not be the cause.
+    names += [name for name in re.findall(_NOT_FOUND, error) if name in providers.PROGRAMS]
+    return _for_program(names[0], recipe) if names else None
+
+
+def _last_error(output: str) -> str:
+    """Returns the last exception with its causes. Libraries also print those that they have handled."""
+    parts = re.sub(r"\x1b\[[\d;]*m|\r", "", output).split(_TRACEBACK)
+    kept = [parts.pop()]
+    while parts and (_OF_A_CHILD.search(kept[0]) or "above exception" in parts[-1][-200:]):
+        kept.insert(0, parts.pop())
+    return _TRACEBACK.join(kept)
+
+
+def _adding(package: str, recipe: Recipe) -> str:
+    if recipe.image:
+        return "Add it to the image, or choose another one with --image."
+    return f"Add --with {shlex.quote(package)}."
+
+
+def _for_program(name: str, recipe: Recipe) -> Advice:
+    if recipe.image or name in providers.PROGRAMS:
+        remedy = _adding(providers.PROGRAMS.get(name, ""), recipe)
+    elif name in _MANAGERS:
+        remedy = f"The project's packages are installed and active already, so leave out the calls of {name}."
+    elif name in _NOT_PACKAGES:
+        remedy = f"A run cannot use {name}, so leave out its calls. Programs come with --with conda:NAME."
+    elif name == "nvcc":
+        remedy = f"To get it, {way_to_nvcc(_cuda_of_torch())}."
+    elif name == "mlops":
+        remedy = "Add --with-mlops."
+    elif name == "nvidia-smi":
+        remedy = "Only a run with GPUs has it: add --gpus 1."
+    elif name == "source":
+        remedy = "Start the script with bash instead of sh."
+    elif re.fullmatch(r"python3\.\d+", name):
+        remedy = f"Add --python {name.removeprefix('python')}."
+    else:
+        remedy = f"If its name is right, add the package that has it, such as --with conda:{name} or --with {name}."
+    return Advice(f"The program {name} is not installed.", remedy)
+
+
+def _cuda_of_torch() -> str:
+    for file in ENVIRONMENT.glob("lib/python3*/site-packages/torch/version.py"):
+        if found := re.search(r"(?m)^cuda\b[^=]*= *.(\d+\.\d+)", file.read_text("utf-8")):
+            return found[1]
+    return USUAL_CUDA
+
+
+def _for_library(name: str, suffix: str, recipe: Recipe) -> Advice:
+    if name in ("libcuda", "libnvidia-ml"):
+        remedy = "It is a part of NVIDIA's driver, which only a run with GPUs has: add --gpus 1."
+        if recipe.gpus:
+            remedy = "It is a part of NVIDIA's driver. Ask your administrator to run `mlops-infra doctor`."
+    elif recipe.image or name in providers.LIBRARIES:
+        remedy = _adding(f"conda:{providers.LIBRARIES.get(name)}", recipe)
+    elif package := providers.cuda_package_of(name, suffix):
+        remedy = _adding(f"conda:{package}", recipe)
+    elif name.startswith(("libtorch", "libc10")):
+        remedy = "Import torch before the package that needs it, and check that this package is built for your torch."
+    else:
+        remedy = "Find the package of conda-forge that has it, and add --with conda:NAME, or use --image."
+    return Advice(f"The image lacks the library {name}{suffix}.", remedy)
+
+
+def _for_import(error: str, recipe: Recipe) -> Advice | None:
+    if modules := re.findall(r"(?:Error|python[\d.]*): No module named '?(\w+(?:\.\w+)*)", error):
+        return _for_module(modules[-1], recipe)
+    # Libraries name their optional packages in their own words.
+    wanted = re.findall(
+        r"(?s)(?:Import|ModuleNotFound)Error: .*?(?:pip install (?:-U |--upgrade )?|Missing optional dependency )"
+        r"""['"]?(\w[\w-]*(?:\[[\w,-]+\])?(?:[<>=]=[\d.]*\d)?)(?![\w+:/-])""",
+        error,
+    )
+    if wanted:
+        return Advice(f"A library asks for the package {wanted[-1]}.", _adding(wanted[-1], recipe))
+    if "ModuleNotFoundError" in error:
+        return Advice("A module is missing.", "Add its package to the project's dependencies, or use --with.")
+    if "attempted relative import" in error or "circular import" in error:
+        return None
+    if recipe.tags.get(OFFERED_AS_OF) and (_OTHER_VERSION.search(error) or _FAILS_IN_IMPORT.search(error)):
+        return Advice("A package does not work as the code expects.", "Choose its version with --with 'NAME<VERSION'.")
+    return None
+
+
+def _for_module(module: str, recipe: Recipe) -> Advice:
+    top = module.partition(".")[0]
+    package = providers.FROM_GIT.get(module) or providers.package_of(module)
+    if module == "pkg_resources":
+        return Advice("A package needs an earlier setuptools.", _adding("setuptools<70", recipe))
+    if recipe.image:
+        remedy = _adding(package, recipe)
+    elif top in providers.REMOVED_MODULES:
+        remedy = "Later versions of Python have dropped it. Add --python 3.11."
+    elif top in sys.stdlib_module_names or top == "tomllib":
+        remedy = "This version of Python lacks it on Linux. If another has it, choose that with --python."
+    elif module in providers.MODULES or module in providers.FROM_GIT:
+        remedy = _adding(package, recipe)
+    elif module != top and _folder_with(top):
+        remedy = f"The project's {top} lacks it. Check whether it has to be built, or whether git ignores its file."
+    elif module != top:
+        remedy = f"This version of {top} lacks it. Choose another: --with '{providers.package_of(top)}==VERSION'."
+    elif folder := _folder_with(top):
+        path = shlex.quote(f"PYTHONPATH={folder}")
+        remedy = f"If it is the project's own, add --env {path}. If it is a package, add --with {package}."
+    else:
+        remedy = f"If its package has the same name, add --with {package}."
+    return Advice(f"The module {module} is missing.", remedy)
+
+
+def _folder_with(module: str) -> Path | None:
+    """Returns the folder from which the project's own module of this name could be imported."""
+    for depth in range(4):
+        pattern = "*/" * depth + module
+        # A wrapper often has the name of the package that it imports.
+        files = [file for file in CODE.glob(f"{pattern}.py") if file.is_file()]
+        paths = [file for file in files if not re.search(rf"(import|from) {module}\b".encode(), file.read_bytes())]
+        paths += [file.parent for file in CODE.glob(f"{pattern}/*.py")]
+        for path in sorted(paths):
+            if path.parent == CODE or not path.with_name("__init__.py").exists():
+                return path.parent
+    return None
+
+
+def _for_kernels(recipe: Recipe, report: str) -> Advice:
+    gpus = gpus_in(report)
+    remedy = f"Install a build of it for this GPU, or {OTHER_GPU}."
+    if gpus and (requirement := torch_for(gpus[0])) != "torch":
+        remedy += f" If it is torch, {requirement} from PyPI fits."
+        if not recipe.image:
+            remedy += f" {_adding(requirement, recipe)}"
+    return Advice(f"A package has no code for {gpus[0].text if gpus else 'this GPU'}.", remedy)
+
+
+def _for_mlflow(error: str, recipe: Recipe) -> Advice | None:
+    if name := re.search(r"does not match the experiment id `\w+` for experiment name `(.+)`", error):
+        option = shlex.quote(f"MLFLOW_EXPERIMENT_NAME={name[1]}")
+        return Advice("The program has chosen another experiment in MLflow.", f"Add --env {option}.")
+    if not recipe.is_continued or "MLFLOW_RUN_ID" in recipe.env:
+        return None
+    if "does not match environment run ID" in error:
+        remedy = "Add --env MLFLOW_RUN_ID= to let it start its own runs."
+        return Advice("The program has chosen another experiment in MLflow.", remedy)
+    if "Changing param values is not allowed" in error:
+        remedy = "If the command starts several trainings, add --env MLFLOW_RUN_ID= to give each its own run."
+        return Advice("MLflow has refused a second value for a parameter.", remedy)
+    return None

@@ -1,0 +1,64 @@
+"""What `mlops` says about packages that are missing or do not fit the GPU, and libraries with their own MLflow runs."""
+
+import zipfile
+
+import pytest
+
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    pytest.mark.covers("pod/install", "pod/common/providers.py"),
+    pytest.mark.independent,
+]
+
+LOGS = """
+    import mlflow, os, sys
+    if sys.argv[1:]:
+        # As in a library, the project's code does not show this call.
+        getattr(mlflow, "set_" + "experiment")(sys.argv[1])
+    ours = os.environ["MLFLOW_RUN_ID"]
+    with mlflow.start_run() as run:
+        print("continued" if run.info.run_id == ours else "beside")
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(one_node):
+    return one_node
+
+
+def require_stand_in(ada, name, files):
+    ada.write("requirements.txt", f"--find-links .\n{name}==0.0.1+lab")
+    record = f"{name}-0.0.1+lab.dist-info"
+    with zipfile.ZipFile(ada.folder / f"{name}-0.0.1+lab-py3-none-any.whl", "w") as wheel:
+        for path, text in files.items():
+            wheel.writestr(f"{name}/{path}", text)
+        wheel.writestr(f"{record}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: 0.0.1+lab\n")
+        wheel.writestr(f"{record}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
+        wheel.writestr(f"{record}/RECORD", "")
+
+
+def test_gpus_get_no_jax_without_cuda(ada):
+    require_stand_in(ada, "jaxlib", {"__init__.py": ""})
+    assert "jax[cuda12]" in ada("run", "--python=3.13", "--gpus=1", "true", rc=1).stderr
+
+
+def test_a_gpu_that_is_too_new_for_torch_is_named(ada):
+    require_stand_in(ada, "torch", {"version.py": "cuda = '10.2'", "lib/libtorch_python.so": "\0sm_60 sm_70\0"})
+    said = ada("run", "--python=3.13", "--gpus=1", "true", rc=1).stderr
+    assert "(compute capability 8.6) is too new" in said and "torch>=1.13" in said
+
+
+def test_a_failure_ends_with_the_option_that_helps(ada):
+    ada.write("requirements.txt", "")
+    assert "--with scikit-learn" in ada("run", "python", "-c", "import sklearn", rc=1).stderr
+    assert "--with conda:libgl" in ada("run", "python", "-c", "import ctypes; ctypes.CDLL('libGL.so.1')", rc=1).stderr
+
+
+def test_a_library_may_choose_another_experiment(ada):
+    ada.write("requirements.txt", "mlflow-skinny==3.18.0\n")
+    ada.write("train.py", LOGS)
+    ada.mirror()
+    said = ada("run", "--", "python train.py && python train.py of-a-library").stdout
+    assert "continued\n" in said and "beside\n" in said

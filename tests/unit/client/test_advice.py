@@ -1,0 +1,103 @@
+"""The advice after a failure, for the output of real programs where they are at hand."""
+
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+
+from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.install import advice
+from mlops_infra.pod.install.advice import Advice, explain_failure, last_output
+
+RECIPE = Recipe(command=["train"], is_continued=True)
+OLD = replace(RECIPE, tags={advice.OFFERED_AS_OF: "2023-07-24"})
+UNOPENED = "cannot open shared object file: No such file or directory"
+FILES = {"src/shop/a.py": "", "envs/crafter.py": "import crafter", "site-packages/broken.py": "len()", "a.py": ""}
+
+
+@pytest.fixture(autouse=True)
+def after(write, monkeypatch):
+    folder = write(FILES)
+    monkeypatch.setattr(advice, "CODE", folder)
+
+    def run(code, recipe=RECIPE):
+        write({"train.py": f"import os, subprocess, sys, traceback\n{code}\n"})
+        variables = {"PATH": "/nowhere", "PYTHONPATH": str(folder / "site-packages")}
+        command = [sys.executable, "-S", folder / "train.py"]
+        done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+        return explain_failure(done.stderr, done.returncode, recipe, "")
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("code", "option"),
+    [
+        ("import sklearn.svm", "Add --with scikit-learn."),
+        ("import ml_collections", "If its package has the same name, add --with ml-collections."),
+        ("import crafter", "same name, add --with crafter."),
+        ("import clip", "github.com/openai/CLIP"),
+        ("import shop", "--env PYTHONPATH="),
+        ("import a.compiled", "The project's a lacks it."),
+        ("import pkg_resources", "--with 'setuptools<70'"),
+        ("try: import yaml\nexcept ImportError: raise RuntimeError('no')", "--with pyyaml"),
+        ("subprocess.run([sys.executable, '-S', '-m', 'wandb'], check=True)", "--with wandb"),
+        ("subprocess.run(['ffprobe'])", "--with conda:ffmpeg"),
+        ("subprocess.run('dot -V', shell=True, check=True)", "--with conda:graphviz"),
+        ("os.execl('/bin/sh', 'sh', '-c', 'torchrun')", "--with torch."),
+        ("os.execl('/bin/sh', 'sh', '-c', 'conda activate')", "leave out the calls of conda"),
+        ("import ctypes; ctypes.CDLL('libGL.so.99')", "--with conda:libgl"),
+    ],
+)
+def test_what_is_missing_is_named_with_its_option(after, code, option):
+    assert option in after(code).remedy
+    assert "--with" not in after(code, replace(RECIPE, image="own")).remedy
+
+
+@pytest.mark.parametrize(
+    ("output", "option"),
+    [
+        (f"render: error while loading shared libraries: libEGL.so.1: {UNOPENED}", "--with conda:libegl"),
+        (f"ImportError: libcudart.so.11.0: {UNOPENED}", "--with conda:cudatoolkit=11"),
+        (f"ImportError: libcuda.so.1: {UNOPENED}", "--gpus 1"),
+        ("MissingCUDAException: CUDA_HOME does not exist", "--with conda:cuda-nvcc="),
+        ("make: cmake: No such file or directory", "--with cmake"),
+        ("RuntimeError: Ninja is required to load C++ extensions", "--with ninja"),
+        ("ImportError: \nIt needs more. Run `pip install 'accelerate>=0.26.0'`", "--with 'accelerate>=0.26.0'"),
+        ("ImportError: Missing optional dependency 'openpyxl'.", "--with openpyxl"),
+        ("[rank1]: ModuleNotFoundError: No module named 'imp'", "--python 3.11"),
+        ("ModuleNotFoundError: No module named 'sklearn.grid_search'", "'scikit-learn==VERSION'"),
+        ("RuntimeError: CUDA error: no kernel image is available", "--with 'torch<2.11'"),
+        ("MlflowException: active experiment ID does not match environment run ID.", "--env MLFLOW_RUN_ID="),
+        ("RestException: Changing param values is not allowed.", "--env MLFLOW_RUN_ID="),
+    ],
+)
+def test_the_words_of_other_programs(output, option):
+    assert option in explain_failure(output, 1, RECIPE, "580.1, 7.0, V100").remedy
+
+
+@pytest.mark.parametrize("code", ["import pkg_resources", "from os import gone", "os.gone", "import broken"])
+def test_a_failed_import_offers_the_date_of_an_older_project(after, code):
+    assert after(code, OLD).remedy.endswith("--as-of 2023-07-24.")
+    assert "--as-of" not in after(code).remedy
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "open('ffmpeg')",
+        "from . import a",
+        "try: import apex\nexcept ImportError: traceback.print_exc()\n1 / 0",
+        f"sys.exit('W dlerror: libcudart.so.11.0: {UNOPENED}')",
+    ],
+)
+def test_no_cause_is_named_without_evidence(after, code):
+    assert after(code, OLD) == Advice()
+
+
+def test_the_error_is_found_before_a_long_report_of_torchrun(tmp_path):
+    start = b"Traceback (most recent call last):\n"
+    text = start + b"ModuleNotFoundError: No module named 'cv2'\n" + start + b"frame\n" * 999 + b"ChildFailedError:\n"
+    (tmp_path / "log").write_bytes(text)
+    assert "opencv-python" in explain_failure(last_output(text[-4096:], tmp_path / "log"), 1, RECIPE, "").remedy
