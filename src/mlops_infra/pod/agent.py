@@ -6,7 +6,6 @@ The program has a container of its own, so that this one outlives it when it run
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import shutil
 import signal
@@ -38,8 +37,10 @@ from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explain_packages, last_output
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed
+from mlops_infra.pod.install.mlflow_runs import allow_own_runs
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
@@ -59,15 +60,6 @@ from mlops_infra.pod.watchdogs.disk import Home, watch_disk
 from mlops_infra.pod.watchdogs.idle import IdleWatch
 
 _LOG_SAVED_EVERY = 15
-_DISK_IS_FULL = b"No space left on device"
-_NOT_FOUND = re.compile(rb": ([\w.+-]+): (?:command )?not found")
-_SYMPTOMS = {
-    _DISK_IS_FULL: ("The disk, or /dev/shm, is full.", DISK_REMEDY),
-    b"CUDA out of memory": ("The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
-    b"libGL.so.1: cannot open": ("The image lacks the library libGL.", "Add --with conda:libgl, or use --image."),
-    b"No module named 'pkg_resources'": ("A package needs an earlier setuptools.", "Add --with 'setuptools<70'."),
-    b"ModuleNotFoundError": ("A module is missing.", "Add its package to the project's dependencies, or use --with."),
-}
 
 
 class Agent:
@@ -142,6 +134,7 @@ class Agent:
         if recipe.timetable:
             set_up_schedule(self.order, self.job.api)
             return 0
+        allow_own_runs(ENVIRONMENT, self.identity.run, self.identity.experiment_id)
         first_address = self.job.meet_peers()
         (CODE / recipe.saved).mkdir(parents=True, exist_ok=True)
         keeping.note_code()
@@ -166,7 +159,9 @@ class Agent:
             self.waiting.when_possible(copies.keep_copy)
         try:
             release.roll_out(self.installed or Installed({}), files + data, is_model=bool(self.recipe.model))
-        except RunError:
+        except RunError as error:
+            if self.installed and (advice := explain_packages(error.problem, self.recipe)):
+                error.remedy = advice.remedy
             if copies:
                 copies.drop_rejected(deployment)
             raise
@@ -282,18 +277,9 @@ class Agent:
             return Result(1, DISK_IS_USED_UP, DISK_REMEDY)
         if code == 128 + signal.SIGKILL and self.has_run_out_of_memory():
             return Result(code, f"It ran out of memory ({self.recipe.memory or 'that of its node'}).", MEMORY_REMEDY)
-        if code == 127 and not self.recipe.image and (missing := _NOT_FOUND.findall(self.log.tail)):
-            name = missing[-1].decode()
-            remedy = f"If its name is right, add the package that has it, such as --with conda:{name} or --with {name}."
-            if name in ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv"):
-                remedy = f"The project's packages are installed and active already, so leave out the calls of {name}."
-            if name == "mlops":
-                remedy = "Add --with-mlops."
-            return Result(code, f"The program {name} is not installed.", remedy)
-        for symptom, (problem, remedy) in _SYMPTOMS.items():
-            if symptom in self.log.tail:
-                return Result(code, problem, remedy)
-        return Result(code)
+        output = last_output(self.log.tail, CONTROL / "log")
+        report = DRIVER.read_text("utf-8") if DRIVER.exists() else ""
+        return Result(code, *explain_failure(output, code, self.recipe, report))
 
     def has_run_out_of_memory(self) -> bool:
         for _ in range(15):
@@ -310,7 +296,7 @@ class Agent:
             return Ending.OBEYED
         is_from_our_signal = was_stopped and code == 128 + signal.SIGTERM
         is_from_a_signal = 128 < code <= 128 + signal.SIGRTMAX and not is_from_our_signal
-        return Ending.KILLED if is_from_a_signal or _DISK_IS_FULL in self.log.tail else Ending.INTERRUPTED
+        return Ending.KILLED if is_from_a_signal or DISK_IS_FULL in self.log.tail else Ending.INTERRUPTED
 
     def stop_what_it_has_started(self, status: str) -> None:
         """Does so if this run was stopped, or has failed. After an eviction the next pod finds them again."""
