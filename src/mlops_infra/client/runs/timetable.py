@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 from pathlib import Path
@@ -32,6 +33,7 @@ def timetable_of(
     if len(cron.split()) != 5:
         raise UsageError(f"--every {every} does not have the five fields of cron", remedy=_REMEDY)
     try:
+        cron = _with_sunday_as_zero(cron)
         upcoming = next_time(cron, zone)
     except CronSimError as error:
         raise UsageError(
@@ -43,6 +45,20 @@ def timetable_of(
     if seconds < run_seconds:
         raise UsageError("--deadline is shorter than --time", remedy="It also includes the wait in the queue.")
     return Timetable(cron=cron, time_zone=zone, deadline=seconds, keep_last=keep_last or 0)
+
+
+def _with_sunday_as_zero(cron: str) -> str:
+    """Returns it as Kubernetes takes it, whose week ends with Saturday as 6. Raises CronSimError."""
+    *others, weekdays = cron.split()
+    terms: list[str] = []
+    for written in weekdays.split(","):
+        term = re.sub(r"(?i)^(?!0+-|sun-)(\w+)-sun\b", r"\1-7", written)
+        if re.fullmatch(r"(\w+-)?0*7(/\d+)?", term):
+            days = CronSim(f"0 0 * * {term}", _now_in("UTC")).weekdays
+            terms += (str(day % 7) for day in range(8) if day in days)
+        else:
+            terms.append(term)
+    return " ".join([*others, ",".join(dict.fromkeys(terms))])
 
 
 def next_time(cron: str, time_zone: str) -> str:
