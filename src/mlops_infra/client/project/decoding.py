@@ -14,15 +14,20 @@ _MARKS = (
 )
 
 
-def encoding_of(content: bytes) -> str:
+def _encoding_of(content: bytes) -> str:
     """Returns the encoding that the first bytes announce, or else UTF-8. Windows PowerShell writes UTF-16 with `>`."""
     return next((encoding for marks, encoding in _MARKS if content.startswith(marks)), "utf-8-sig")
+
+
+def is_wide(content: bytes) -> bool:
+    """Whether this begins as a text in UTF-16 or UTF-32 does."""
+    return _encoding_of(content) != "utf-8-sig"
 
 
 def decode(content: bytes, name: str) -> str:
     """Returns the text of a file whose every line counts, with Unix line ends. Raises ConfigError."""
     try:
-        text = content.decode(encoding_of(content))
+        text = content.decode(_encoding_of(content))
     except UnicodeDecodeError:
         raise ConfigError(f"{name} is not UTF-8 text: save the file as UTF-8") from None
     if "\0" in text:
@@ -35,7 +40,7 @@ def decode(content: bytes, name: str) -> str:
 
 def decode_leniently(content: bytes) -> str:
     """Returns the text of a file that is only searched, with Unix line ends. It never fails."""
-    return _with_unix_line_ends(content.decode(encoding_of(content), "replace").replace("\0", ""))
+    return _with_unix_line_ends(content.decode(_encoding_of(content), "replace").replace("\0", ""))
 
 
 def _with_unix_line_ends(text: str) -> str:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import os
-import posixpath
 import re
 import stat
 import subprocess
 import tempfile
 import zlib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from mlops_infra.client.base.login import outer_run
+from mlops_infra.client.project.decoding import decode_leniently, is_wide
+from mlops_infra.client.project.ignore_files import patterns_from_the_top, read_ignore_files
 from mlops_infra.client.project.tree_files import Files, Part
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.environment import CODE, SENT_FILES
@@ -33,7 +34,7 @@ _SECRET_TEXTS = (
     rb"MLFLOW_TRACKING_PASSWORD\W+[0-9a-f]{48}",
     rb"AGE-SECRET-KEY-1[A-Z0-9]{50}",
 )
-_SECRET_TEXTS_ID = str(zlib.crc32(b"".join(_SECRET_TEXTS)))
+_SECRET_TEXTS_ID = str(zlib.crc32(b"|".join(_SECRET_TEXTS)))
 """What is remembered about a file holds only for these patterns."""
 _SEARCHED = 32 * 2**20
 
@@ -49,9 +50,7 @@ class Tree:
 
     def ignore_files(self) -> dict[str, str]:
         """Returns the text of each `.mlopsignore` by its folder, also of one that git ignores."""
-        folders = {"."} | {name.rpartition("/")[0] or "." for name in self.files}
-        paths = {folder: self.root / folder / ".mlopsignore" for folder in sorted(folders)}
-        return {folder: path.read_text("utf-8", "replace") for folder, path in paths.items() if path.is_file()}
+        return read_ignore_files(self.root, self.files)
 
     def origin(self) -> dict[str, str]:
         """Returns MLflow's tags for the commit; none outside a repository."""
@@ -88,6 +87,7 @@ def read_tree(here: Path, *, with_outputs: bool = False, memory: Path | None = N
     _refuse_too_large({name: status.st_size for name, status in statuses.items()})
     tree = Tree(root, str(folder), Files(root, statuses, memory), {})
     for name in statuses:
+        tree.files.mend_script(name)
         if why := _why_left_out(tree, name, statuses):
             tree.left_out[name] = why
     for name in tree.left_out:
@@ -132,17 +132,9 @@ def _why_left_out(tree: Tree, name: str, listed: Mapping[str, os.stat_result]) -
 
 
 def _has_secret(content: bytes) -> bool:
+    if is_wide(content):
+        content += decode_leniently(content).encode()
     return any(re.search(pattern, content) for pattern in _SECRET_TEXTS)
-
-
-def _exceptions(root: Path, ignore_files: Iterable[str]) -> Iterator[str]:
-    """Yields the patterns that follow a `!` in these files, as they would be written at the top."""
-    for name in ignore_files:
-        folder = re.sub(r"([*?\[\\])", r"\\\1", name.removesuffix(".mlopsignore"))
-        for line in (root / name).read_text("utf-8-sig", "replace").splitlines():
-            if line.startswith("!") and (pattern := line[1:].rstrip()):
-                is_anchored = "/" in pattern.removesuffix("/")
-                yield f"/{folder}{pattern.removeprefix('/')}" if is_anchored else f"/{folder}**/{pattern}"
 
 
 def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
@@ -154,12 +146,16 @@ def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
         names = set(
             git(root, *words, "--exclude-standard", *(f"--exclude={folder}" for folder in _GENERATED)).split("\0")
         )
-        own = {name for name in (*names, ".mlopsignore") if posixpath.basename(name) == ".mlopsignore"}
-        if own := {name for name in own if (root / name).is_file()}:
-            if exceptions := [f"--exclude={pattern}" for pattern in _exceptions(root, sorted(own))]:
-                added = git(root, *words, "--ignored", *exceptions).split("\0")
-                names.update(name for name in added if not any(f"/{folder}" in f"/{name}" for folder in _GENERATED))
-            names -= set(git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
+        patterns = list(patterns_from_the_top(read_ignore_files(root, names)))
+        if exceptions := [f"--exclude={pattern[1:]}" for pattern in patterns if pattern.startswith("!")]:
+            added = git(root, *words, "--ignored", *exceptions).split("\0")
+            names.update(name for name in added if not any(f"/{folder}" in f"/{name}" for folder in _GENERATED))
+            # The added folders may have such files too.
+            patterns = list(patterns_from_the_top(read_ignore_files(root, names)))
+        if patterns:
+            rules = Path(empty, "patterns")
+            rules.write_bytes("\n".join(patterns).encode(errors="surrogateescape"))
+            names -= set(git(root, *words, "--ignored", f"--exclude-from={rules}").split("\0"))
     if outer_run() and root == CODE:
         names.update(os.fsdecode(SENT_FILES.read_bytes()).split("\0"))
     # git still lists the files of a folder that a link has replaced.

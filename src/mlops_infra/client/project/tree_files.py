@@ -12,6 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from mlops_infra.client.project.windows_files import SHELL_SUFFIXES, for_linux, may_be_script
+
 _KEPT_IN_MEMORY = 128 * 2**20
 """So many bytes are read only once, so a file that changes meanwhile is sent as it was."""
 _WORTH_REMEMBERING = 2**20
@@ -34,6 +36,7 @@ class Files(Mapping[str, bytes]):
     def __init__(self, root: Path, statuses: Mapping[str, os.stat_result], memory: Path | None) -> None:
         self._root, self._statuses, self._listed = root, dict(statuses), time.time_ns()
         self._contents: dict[str, bytes] = {}
+        self._mended: set[str] = set()
         self._room = _KEPT_IN_MEMORY
         self._known: dict[str, Any] = {}
         self._used: dict[str, Any] = {}
@@ -60,8 +63,19 @@ class Files(Mapping[str, bytes]):
     def leave_out(self, name: str) -> None:
         del self._statuses[name]
 
+    def mend_script(self, name: str) -> None:
+        """Lets a script that was saved on Windows have the content that Linux needs. The file stays as it is."""
+        if not (stat.S_ISREG(self._statuses[name].st_mode) and may_be_script(name, self.size_of(name))):
+            return
+        whole = [Part(name, 0, self.size_of(name))]
+        if self.remembered("windows", whole, lambda content: for_linux(name, content) != content):
+            self._contents[name] = for_linux(name, self.read(whole))
+            self._mended.add(name)
+
     def size_of(self, name: str) -> int:
         """Returns the size at the listing. Only so much is read of a log that grows meanwhile."""
+        if name in self._mended:
+            return len(self._contents[name])
         status = self._statuses[name]
         return 0 if stat.S_ISLNK(status.st_mode) else status.st_size
 
@@ -72,9 +86,11 @@ class Files(Mapping[str, bytes]):
         return Path(os.path.relpath((self._root / name).resolve(), (self._root / name).parent)).as_posix()
 
     def is_program(self, name: str) -> bool:
-        # Windows has no such mode.
-        start = [Part(name, 0, min(2, self.size_of(name)))]
-        return bool(self._statuses[name].st_mode & 0o100) or self.remembered("script", start, b"#!".__eq__)
+        """Whether it is executable, or should be: neither Windows nor a ZIP file keeps that mode."""
+        if self._statuses[name].st_mode & 0o100 or name.endswith(SHELL_SUFFIXES):
+            return True
+        start = [Part(name, 0, min(4, self.size_of(name)))]
+        return self.remembered("program", start, lambda content: content.startswith((b"#!", b"\x7fELF")))
 
     def read(self, parts: Sequence[Part]) -> bytes:
         return b"".join(map(self._read, parts))

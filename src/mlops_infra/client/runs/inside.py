@@ -18,7 +18,7 @@ from pathlib import Path
 from packaging.requirements import Requirement
 
 from mlops_infra.client.base.login import home
-from mlops_infra.client.project.files import path_of
+from mlops_infra.client.project.files import lenient_text_of, path_of
 from mlops_infra.client.project.plan import shell_text
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.contract import Inside, StoredClient
@@ -52,7 +52,7 @@ def calls_mlops(tree: Tree, words: Sequence[str]) -> bool:
     """Whether a command, its shell scripts or the Python scripts among its words use `mlops`."""
     text = shell_text(tree, words)
     paths = (path_of(tree, word) for word in re.findall(r"[\w./-]+\.py\b", text))
-    scripts = (tree.files[path].decode(errors="replace") for path in paths if path in tree.files)
+    scripts = (lenient_text_of(tree, path) for path in paths)
     return bool(_IN_SHELL.search(text)) or any(map(_IN_PYTHON.search, scripts))
 
 

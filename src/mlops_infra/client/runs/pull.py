@@ -11,6 +11,7 @@ from pathlib import Path
 from mlops_infra.client.base.login import home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.tree import root_of
+from mlops_infra.client.project.windows_files import is_mended_copy
 from mlops_infra.client.runs.runs import Run, notes_by_run
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import JOURNALS, chosen_entries
@@ -219,7 +220,9 @@ class _Transfer:
         same = []
         for name, path in places.items():
             original = sent / path.relative_to(self.folder.resolve())
-            if os.path.lexists(original) and _mark(name, original) == _mark(name, path):
+            if os.path.lexists(original) and (
+                _mark(name, original) == _mark(name, path) or is_mended_copy(original, path)
+            ):
                 same.append(name)
         return same
 
