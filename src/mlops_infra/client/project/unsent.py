@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Iterator, Sequence
-from pathlib import PurePosixPath
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path, PurePosixPath
 
-from mlops_infra.client.project.files import path_of, scripts_among
+from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
 from mlops_infra.client.project.tree import Tree, git
+from mlops_infra.client.project.unsent_settings import find_env_files, notices_about_env_files
 from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import is_inside, parents_of
@@ -26,12 +27,23 @@ _HIDDEN = re.compile(r"(^|/)(\.|__)")
 _LFS = b"version https://git-lfs.github.com/spec/"
 
 
-def notices_about(tree: Tree, words: Sequence[str], *, with_outputs: bool) -> Iterator[str]:
-    """Yields a notice for what is left out, ignored, or only a placeholder."""
+def notices_about(
+    tree: Tree, words: Sequence[str], *, with_outputs: bool, passed: Collection[Path] = ()
+) -> Iterator[str]:
+    """Yields a notice for what is left out, ignored, or only a placeholder. `passed` are the files of --env-file."""
+    env_files = find_env_files(tree, words)
+    yield from notices_about_env_files(tree, env_files, passed)
+    explained = {*env_files, *passed}
+    for name in tree.files:
+        if name.endswith(".gitignore") and b"\0" in tree.files[name]:
+            yield f"git cannot read the lines of {name} that are in UTF-16, so their files are sent. Save it as UTF-8."
     for name, why in tree.left_out.items():
+        if tree.root / name in explained:
+            continue
         if PurePosixPath(name).is_relative_to(tree.folder) or is_inside(tree.folder, str(PurePosixPath(name).parent)):
             yield f"{name} is left out: {why}"
-    named = ignored_among(tree, words, with_outputs=with_outputs)[:5]
+    ignored = ignored_among(tree, words, with_outputs=with_outputs)
+    named = [path for path in ignored if tree.root / path not in explained][:5]
     for path in named:
         yield f"{path} is not sent, because git ignores it. To send it, add the line !/{path} to .mlopsignore"
     if data := [path for path in _ignored_data(tree) if not any(_overlap(path, other) for other in named)]:
@@ -51,7 +63,7 @@ def ignored_among(tree: Tree, words: Sequence[str], *, with_outputs: bool = Fals
     """Returns what git ignores of the paths that a command, or a script of it, names and that exist here."""
     named = {path_of(tree, path) for word in words for path in _PATH.findall(word)}
     for script in scripts_among(tree, words, ".py", ".sh"):
-        for path in set(_PATH.findall(tree.files[script].decode(errors="replace"))):
+        for path in set(_PATH.findall(lenient_text_of(tree, script))):
             # A script may look beside itself.
             named |= {path_of(tree, path), posixpath.normpath(posixpath.join(posixpath.dirname(script), path))}
     outputs = path_of(tree, "outputs")
