@@ -430,7 +430,9 @@ class Client:
 
     def _of_project(self, command: Sequence[str], options: Options) -> Submission:
         recipe = options.recipe("run", command)
-        submission = Submission.of_tree(self.session, recipe, options.packages, self._folder, self._say, options.as_of)
+        submission = Submission.of_tree(
+            self.session, recipe, options.packages, self._folder, self._say, as_of=options.as_of
+        )
         if options.with_mlops:
             submission.add_client()
         return submission

@@ -250,7 +250,9 @@ def notebook(
         return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
     options = with_defaults(options, "notebook", Path(), screen.say)
     recipe = replace(options.recipe("notebook", COMMAND), idle=idle_seconds, tags={"mlops.command": "notebook"})
-    submission = Submission.of_tree(session, recipe, [*PACKAGES, *options.packages], Path(), screen.say, options.as_of)
+    submission = Submission.of_tree(
+        session, recipe, [*PACKAGES, *options.packages], Path(), screen.say, as_of=options.as_of
+    )
     if dry_run:
         screen.objects(submission.draft())
         return 0

@@ -172,6 +172,7 @@ class Submission:
         packages: Sequence[str],
         folder: Path,
         say: Callable[[str], None],
+        *,
         as_of: str = "",
     ) -> Submission:
         """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
@@ -183,6 +184,10 @@ class Submission:
         )
         for notice in notices_about(tree, command.words, with_outputs=is_release):
             say(notice)
+        if outer := outer_run():
+            around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
+            if around.needs and as_of in ("", COMMIT):  # The project has come without its history.
+                as_of = around.needs.as_of or as_of
         if not recipe.image:
             packages = [*packages, *command.packages]
             index = _index_of(session, recipe)

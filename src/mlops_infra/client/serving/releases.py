@@ -72,6 +72,11 @@ def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) 
         raise UsageError("--batch is only for MLflow models", remedy="Leave it out.")
 
 
+def _check_as_of(options: Options, *, is_own: bool) -> None:
+    if options.as_of and not is_own:
+        raise UsageError("--as-of is for your own server", remedy="Pin the packages of a model with --with.")
+
+
 def is_model(words: Sequence[str]) -> bool:
     return len(words) == 1 and words[0].startswith("models:")
 
@@ -114,13 +119,12 @@ class NewVersion:
             earlier.show_changes(lasting(endpoint, options), say)
         endpoint = replace(endpoint, keep=False)
         check_version(words, endpoint, "")
+        _check_as_of(options, is_own=is_own)
         serving = _serving(session, name, endpoint, options, is_model=is_model(words))
         if has_one_node:
             serving = replace(serving, usual_cpus=COMPACT_REPLICA_CPUS)
         if is_own:
             options = with_defaults(options, "release", folder, say)
-        elif options.as_of:
-            raise UsageError("--as-of is only for a command", remedy="Pin the packages of a model with --with.")
         recipe = replace(options.recipe("release", words), experiment="mlops-endpoints")
         if is_model(words):
             recipe = model_recipe(session, words[0], name, endpoint.value("batch"), recipe, options, say)
@@ -139,7 +143,7 @@ class NewVersion:
                 has_engine_metrics=engine.has_metrics, model_name=files.name, model_path=engine.path,
             )  # fmt: skip
         else:
-            submission = Submission.of_tree(session, recipe, options.packages, folder, say, options.as_of)
+            submission = Submission.of_tree(session, recipe, options.packages, folder, say, as_of=options.as_of)
             if endpoint.sticky is None and (library := _library_with_sessions(submission)):
                 say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
                 serving = replace(serving, is_sticky=True)
