@@ -24,6 +24,7 @@ nav:
           - how-to/queue.md
           - how-to/schedule.md
           - how-to/log-a-run.md
+          - how-to/from-laptop.md
           - how-to/from-slurm.md
           - how-to/older-projects.md
           - how-to/own-image.md

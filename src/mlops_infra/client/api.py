@@ -15,7 +15,8 @@ from mlops_infra.client.base.login import current, outer_run
 from mlops_infra.client.base.run_options import EndpointOptions, Options, check_type, check_words
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import RunSize, Storage, storage_of
-from mlops_infra.client.project.defaults import with_defaults
+from mlops_infra.client.project.defaults import completed
+from mlops_infra.client.project.env_files import EnvFiles, read_env_files
 from mlops_infra.client.runs import runs, schedules
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.inside import next_child_id
@@ -357,8 +358,10 @@ class Client:
             )
         if earlier and not command:
             submission = Submission.again(self.session, earlier, options, self._say)
+            env_files = read_env_files(options, self._folder, self._say)
+            submission.kept_secrets = env_files.secrets_for_repeating(submission.recipe.secrets, self._say)
         else:
-            submission = self._of_project(command, with_defaults(options, "run", self._folder, self._say))
+            submission = self._of_project(command, *completed(options, "run", self._folder, self._say))
         if earlier and resume:
             submission.resume(earlier, has_own_limit=options.save_limit is not None, snapshot=snapshot)
         if at_most is not None:
@@ -372,12 +375,12 @@ class Client:
         self, command: Sequence[str], each: Mapping[str, Sequence[object]], options: Options, *, at_most: int
     ) -> Submission:
         self._check_new(command, options)
-        options = with_defaults(options, "run", self._folder, self._say)
+        options, env_files = completed(options, "run", self._folder, self._say)
         sweep = sweep_of(each, at_most, command, options)
         if options.priority is None and self.session.settings.has_queue:
             # In a team only priority and age count, so a sweep would hold up all colleagues.
             options = replace(options, priority="low")
-        submission = self._of_project(command, options)
+        submission = self._of_project(command, options, env_files)
         submission.recipe = replace(submission.recipe, kind="sweep", sweep=sweep)
         return _below_outer_run(submission, list(command), options, sweep.values)
 
@@ -393,13 +396,13 @@ class Client:
     ) -> Submission:
         self._check_new(command, options)
         schedules.check_name(options.name)
-        options = with_defaults(options, "run", self._folder, self._say)
+        options, env_files = completed(options, "run", self._folder, self._say)
         timetable = timetable_of(every, time_zone, deadline, options.limits().get("seconds", 0), keep_last)
         if warning := summer_time_warning(timetable):
             self._say(warning)
         if options.name in (endpoint.name for endpoint in endpoints.list_endpoints(self.session)):
             raise UsageError(f"An endpoint has the name {options.name}", remedy="Choose another --name.")
-        submission = self._of_project(command, options)
+        submission = self._of_project(command, options, env_files)
         if not options.with_mlops and submission.calls_mlops:
             try:
                 submission.add_client()
@@ -428,10 +431,10 @@ class Client:
         check_type("options", options, Options, "Options(…)")
         check_request(command, options, self._folder, again="", resume="")
 
-    def _of_project(self, command: Sequence[str], options: Options) -> Submission:
+    def _of_project(self, command: Sequence[str], options: Options, env_files: EnvFiles) -> Submission:
         recipe = options.recipe("run", command)
         submission = Submission.of_tree(
-            self.session, recipe, options.packages, self._folder, self._say, as_of=options.as_of
+            self.session, recipe, options.packages, self._folder, self._say, as_of=options.as_of, env_files=env_files
         )
         if options.with_mlops:
             submission.add_client()

@@ -36,6 +36,7 @@ class Options:
     data: Sequence[str] = ()
     env: Mapping[str, str] = field(default_factory=dict)
     secrets: Sequence[str] = ()
+    env_files: Sequence[str] = ()
     packages: Sequence[str] = ()
     python: str = ""
     as_of: str = ""
@@ -52,7 +53,7 @@ class Options:
             raise UsageError(f"--cpus takes a number from 0.01 to 10000, and not {self.cpus!r}")
         if self.priority not in (None, *get_args(Priority)):
             raise UsageError("--priority takes low, normal or high")
-        for name in ("data", "secrets", "packages"):
+        for name in ("data", "secrets", "env_files", "packages"):
             check_words(name, getattr(self, name))
         check_words("python, image and experiment", [self.python, self.image, self.experiment])
         if self.image and (self.python or self.packages or self.as_of):

@@ -104,6 +104,7 @@ def run(
     data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
     secret: list[str] = shared.SECRET,
+    env_files: list[str] = shared.ENV_FILE,
     packages: list[str] = shared.WITH,
     python: str = shared.PYTHON,
     as_of: str = shared.AS_OF,
@@ -164,7 +165,7 @@ def run(
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, nodes=nodes, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
-        experiment=experiment, name=name, as_of=as_of, with_mlops=with_mlops,
+        experiment=experiment, name=name, as_of=as_of, env_files=env_files, with_mlops=with_mlops,
     )  # fmt: skip
     if every is None and (time_zone or deadline or keep_last is not None):
         raise UsageError(
@@ -212,6 +213,7 @@ def notebook(
     data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
     secret: list[str] = shared.SECRET,
+    env_files: list[str] = shared.ENV_FILE,
     packages: list[str] = shared.WITH,
     python: str = shared.PYTHON,
     as_of: str = shared.AS_OF,
@@ -233,12 +235,14 @@ def notebook(
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
-        experiment=experiment, name=name, as_of=as_of,
+        experiment=experiment, name=name, as_of=as_of, env_files=env_files,
     )  # fmt: skip
-    if id_ and (any(options.limits().values()) or options.changes_environment or name or detach or dry_run):
+    if id_ and (
+        any(options.limits().values()) or options.changes_environment or env_files or name or detach or dry_run
+    ):
         raise UsageError("A running notebook cannot be changed", remedy=f"mlops notebook {id_}")
     from mlops_infra.client.cli.attached import announce, open_notebook
-    from mlops_infra.client.project.defaults import with_defaults
+    from mlops_infra.client.project.defaults import completed
     from mlops_infra.client.runs.last_run import remember_run
     from mlops_infra.client.runs.notebook import COMMAND, PACKAGES, listen
     from mlops_infra.client.runs.runs import find_run, run_of
@@ -248,10 +252,10 @@ def notebook(
     session, listener = shared.client(screen).session, listen(port)
     if id_:
         return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
-    options = with_defaults(options, "notebook", Path(), screen.say)
+    options, passed = completed(options, "notebook", Path(), screen.say)
     recipe = replace(options.recipe("notebook", COMMAND), idle=idle_seconds, tags={"mlops.command": "notebook"})
     submission = Submission.of_tree(
-        session, recipe, [*PACKAGES, *options.packages], Path(), screen.say, as_of=options.as_of
+        session, recipe, [*PACKAGES, *options.packages], Path(), screen.say, as_of=options.as_of, env_files=passed
     )
     if dry_run:
         screen.objects(submission.draft())

@@ -25,6 +25,9 @@ ENV = typer.Option(
     [], "--env", "-e", metavar="NAME=VALUE", help="Set an environment variable; others can read it (repeatable)."
 )
 SECRET = typer.Option([], "--secret", metavar="NAME", help="Pass this environment variable as a secret (repeatable).")
+ENV_FILE = typer.Option(
+    [], "--env-file", metavar="FILE", help="Pass the variables of this file, such as .env, as secrets (repeatable)."
+)
 WITH = typer.Option(
     [],
     "--with",

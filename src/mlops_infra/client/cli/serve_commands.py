@@ -59,6 +59,7 @@ def serve(
     data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
     secret: list[str] = shared.SECRET,
+    env_files: list[str] = shared.ENV_FILE,
     packages: list[str] = shared.WITH,
     python: str = shared.PYTHON,
     as_of: str = shared.AS_OF,
@@ -78,7 +79,7 @@ def serve(
                mlops serve --name shop --port 8000 -- uvicorn app:app
     """
     options = Options(
-        gpus=gpus, cpus=cpus, memory=memory, data=data, as_of=as_of,
+        gpus=gpus, cpus=cpus, memory=memory, data=data, as_of=as_of, env_files=env_files,
         env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
     )  # fmt: skip
     # --keep has to tell a default from the same value that was typed.

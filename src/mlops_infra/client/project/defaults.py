@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.client.base.run_options import Options
+from mlops_infra.client.project.decoding import decode_leniently
+from mlops_infra.client.project.env_files import EnvFiles, read_env_files
 from mlops_infra.client.project.files import toml
 from mlops_infra.client.project.tree import root_of
 from mlops_infra.errors import ConfigError, UsageError
@@ -26,9 +28,15 @@ _SINGLE = (
     "experiment",
 )
 _FIELDS = {key: key.replace("-", "_") for key in (*_SINGLE, "data", "env")} | {"with": "packages"}
-"""The field of `Options` for each key. There is none for --secret: a stranger's project could take any variable."""
+"""The field of `Options` for each key. With one for --secret or --env-file, a project could take any variable."""
 _KEYS = {"run": {*_FIELDS}, "notebook": _FIELDS.keys() - {"nodes"}, "release": {"with", "python", "as-of", "image"}}
 """What counts for each kind. An endpoint must not hold the GPUs that a training needs."""
+
+
+def completed(options: Options, kind: str, folder: Path, say: Callable[[str], None]) -> tuple[Options, EnvFiles]:
+    """Returns the options with the project's defaults and the names in --env-file, and what those files have."""
+    env_files = read_env_files(options, folder, say)
+    return env_files.add_to(with_defaults(options, kind, folder, say)), env_files
 
 
 def with_defaults(options: Options, kind: str, folder: Path, say: Callable[[str], None]) -> Options:
@@ -76,7 +84,7 @@ def _nearest_table(here: Path) -> tuple[Path, dict[str, Any]]:
     root = root_of(here)
     for folder in (here, *here.parents):
         path = folder / "pyproject.toml"
-        text = path.read_text("utf-8-sig", "replace") if path.is_file() else ""
+        text = decode_leniently(path.read_bytes()) if path.is_file() else ""
         if "tool.mlops" in text:
             table = toml(str(path), text).get("tool", {}).get("mlops", {})
             if not isinstance(table, dict):

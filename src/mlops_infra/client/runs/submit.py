@@ -23,8 +23,10 @@ from mlops_infra.client.base.run_options import Options
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
 from mlops_infra.client.project.as_of import COMMIT
 from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.env_files import NO_ENV_FILES, EnvFiles
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.files import scripts_among
+from mlops_infra.client.project.laptop import notices_about_laptop
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
 from mlops_infra.client.project.tree import Tree, read_tree
 from mlops_infra.client.project.typed_command import for_gpus, understood
@@ -110,10 +112,10 @@ def trials_of(session: Session, run: Run) -> list[Trial]:
     return read_trials(session.tracking, run.id, sweep.values)
 
 
-def _index_of(session: Session, recipe: Recipe) -> Index:
+def _index_of(session: Session, recipe: Recipe, env_files: EnvFiles) -> Index:
     """Returns the package index that the pod will use."""
     name = "UV_DEFAULT_INDEX"
-    own = os.environ.get(name) if name in recipe.secrets else recipe.env.get(name)
+    own = {**os.environ, **env_files.secrets}.get(name) if name in recipe.secrets else recipe.env.get(name)
     return Index(own or session.settings.variables.get(name, PYPI), home() / "wheels")
 
 
@@ -174,6 +176,7 @@ class Submission:
         say: Callable[[str], None],
         *,
         as_of: str = "",
+        env_files: EnvFiles = NO_ENV_FILES,
     ) -> Submission:
         """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
         is_release, typed = recipe.kind == "release", recipe.command
@@ -182,7 +185,7 @@ class Submission:
         recipe = replace(
             recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say)
         )
-        for notice in notices_about(tree, command.words, with_outputs=is_release):
+        for notice in notices_about(tree, command.words, with_outputs=is_release, passed=env_files.paths):
             say(notice)
         if outer := outer_run():
             around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
@@ -190,7 +193,7 @@ class Submission:
                 as_of = around.needs.as_of or as_of
         if not recipe.image:
             packages = [*packages, *command.packages]
-            index = _index_of(session, recipe)
+            index = _index_of(session, recipe, env_files)
             plan = plan_environment(
                 tree, command.words, packages, python=recipe.python, index=index, say=say, as_of=as_of
             )
@@ -198,6 +201,8 @@ class Submission:
             if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
                 name_missing_imports(tree, command.words, plan, say)
             recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
+        for notice in notices_about_laptop(tree, recipe, env_files):
+            say(notice)
         usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
         if outer:
             usual_experiment = around.experiment
@@ -215,7 +220,9 @@ class Submission:
             ignored=tree.ignore_files(),
             tags={"mlops.command": shlex.join(typed), **_source_tags(tree, command.words), **origin, **recipe.tags},
         )
-        return cls(session, recipe, Code(tree), locks, say, calls_mlops=calls_mlops(tree, command.words))
+        return cls(
+            session, recipe, Code(tree), locks, say, env_files.secrets, calls_mlops=calls_mlops(tree, command.words)
+        )
 
     @classmethod
     def again(cls, session: Session, run: Run, options: Options, say: Callable[[str], None]) -> Submission:
@@ -322,7 +329,8 @@ class Submission:
     def secret_values(self) -> dict[str, str]:
         known = {**os.environ, **self.kept_secrets}
         if missing := [name for name in self.recipe.secrets if name not in known]:
-            raise UsageError(f"The secret {missing[0]} is not set in this shell", remedy=f"export {missing[0]}=…")
+            remedy = f"export {missing[0]}=…, or add --env-file with a file that has it."
+            raise UsageError(f"The secret {missing[0]} is not set in this shell", remedy=remedy)
         return {name: known[name] for name in self.recipe.secrets}
 
     def draft(self, rollout: Rollout | None = None) -> Json:

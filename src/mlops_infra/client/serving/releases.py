@@ -15,6 +15,7 @@ from mlops_infra.client.base.room import refuse_without_room
 from mlops_infra.client.base.run_options import EndpointOptions, Options, seconds_of
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.defaults import with_defaults
+from mlops_infra.client.project.env_files import read_env_files
 from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.runs.schedules import find_schedule
 from mlops_infra.client.runs.submit import Submission
@@ -101,6 +102,7 @@ class NewVersion:
         """Prepares a model, or the project's own server, and says which options that changes."""
         name, is_own = _host_name(endpoint.name, words), not (is_model(words) or is_language_model(words))
         running, kept_secrets = _running(session, name), {}
+        env_files = read_env_files(options, folder, say)
         if is_language_model(words) and not (running and endpoint.keep):
             endpoint = with_own_defaults(endpoint)
         has_one_node = session.is_compact
@@ -116,7 +118,9 @@ class NewVersion:
             if is_language_model(words) and len(words) == 1 and (for_engine := earlier.engine_words()):
                 say(f"the engine {'keeps' if endpoint.keep else 'no longer gets'} {shlex.join(for_engine)}")
                 words = [*words, *for_engine] if endpoint.keep else words
-            earlier.show_changes(lasting(endpoint, options), say)
+            earlier.show_changes(lasting(endpoint, env_files.add_to(options)), say)
+        options = env_files.add_to(options)
+        kept_secrets.update(env_files.secrets)
         endpoint = replace(endpoint, keep=False)
         check_version(words, endpoint, "")
         _check_as_of(options, is_own=is_own)
@@ -143,7 +147,9 @@ class NewVersion:
                 has_engine_metrics=engine.has_metrics, model_name=files.name, model_path=engine.path,
             )  # fmt: skip
         else:
-            submission = Submission.of_tree(session, recipe, options.packages, folder, say, as_of=options.as_of)
+            submission = Submission.of_tree(
+                session, recipe, options.packages, folder, say, as_of=options.as_of, env_files=env_files
+            )
             if endpoint.sticky is None and (library := _library_with_sessions(submission)):
                 say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
                 serving = replace(serving, is_sticky=True)

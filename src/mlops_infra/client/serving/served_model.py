@@ -9,6 +9,7 @@ from dataclasses import replace
 from mlops_infra.client.base.run_options import Options
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.conda_files import name_in, of_environment
+from mlops_infra.client.project.decoding import decode_leniently
 from mlops_infra.client.project.plan import CONDA, with_python
 from mlops_infra.client.project.python import DEFAULT, python_named
 from mlops_infra.client.project.requirements import indexes_among, without_indexes
@@ -62,7 +63,7 @@ def _needs(tracking: Tracking, path: str, files: Container[str], options: Option
     """Returns the packages of a model. Each has a conda.yaml, which counts if it names more than Python and pip."""
     needs = Needs(packages=[*SERVER_PACKAGES, *(name for name in options.packages if not name.startswith(CONDA))])
     if "requirements.txt" in files:
-        text = tracking.download(f"{path}/requirements.txt").decode("utf-8-sig", "replace")
+        text = decode_leniently(tracking.download(f"{path}/requirements.txt"))
         lines = [line.strip() for line in text.splitlines()]
         needs = replace(needs, source="requirements.txt", indexes=indexes_among(lines))
         if own := [line for line in lines if _OF_THE_PROJECT.fullmatch(line)]:
@@ -70,7 +71,7 @@ def _needs(tracking: Tracking, path: str, files: Container[str], options: Option
             others = [line for line in without_indexes(lines) if line not in own]
             needs = replace(needs, source="", packages=[*others, *needs.packages])
     if "conda.yaml" in files:
-        file = of_environment("The model's conda.yaml", tracking.download(f"{path}/conda.yaml").decode())
+        file = of_environment("The model's conda.yaml", decode_leniently(tracking.download(f"{path}/conda.yaml")))
         if set(map(name_in, file.packages)) - {"python", "pip", "setuptools", "wheel"}:
             return with_conda_file(needs, file)
     return needs
