@@ -62,6 +62,7 @@ def test_what_is_missing_is_named_with_its_option(after, code, option):
         (f"ImportError: libcudart.so.11.0: {UNOPENED}", "--with conda:cudatoolkit=11"),
         (f"ImportError: libcuda.so.1: {UNOPENED}", "--gpus 1"),
         ("MissingCUDAException: CUDA_HOME does not exist", "--with conda:cuda-nvcc="),
+        ("ImportError: libtorch_cpu.so: cannot enable executable stack", "--env GLIBC_TUNABLES="),
         ("make: cmake: No such file or directory", "--with cmake"),
         ("RuntimeError: Ninja is required to load C++ extensions", "--with ninja"),
         ("ImportError: \nIt needs more. Run `pip install 'accelerate>=0.26.0'`", "--with 'accelerate>=0.26.0'"),

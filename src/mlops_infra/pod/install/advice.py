@@ -71,6 +71,9 @@ def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | N
         return _for_kernels(recipe, report)
     if re.search(r"(Error|Exception): (CUDA_HOME (env|does not)|.*No such file or directory: \S*/nvcc)", error):
         return _for_program("nvcc", recipe)
+    if "cannot enable executable stack" in error:
+        problem = "An old package needs an executable stack, which the image's glibc gives only on request."
+        return Advice(problem, "Add --env GLIBC_TUNABLES=glibc.rtld.execstack=2 to allow it.")
     if libraries := re.findall(_NO_LIBRARY, error):
         name, suffix = libraries[-1]
         return _for_library(name, suffix, recipe)
