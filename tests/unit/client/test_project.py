@@ -320,6 +320,12 @@ if os.environ.get("LOG"):
 """
 
 
+def test_a_refusal_points_to_the_file_that_has_the_dependencies(read):
+    with pytest.raises(InfraError, match="no file of dependencies is in use"):
+        read({"train.py": "import a", "Dockerfile": "RUN pip install a==1"})
+    assert read.said[0].startswith("Dockerfile installs")
+
+
 def test_missing_imports_are_named_before_the_start(read):
     with pytest.raises(InfraError, match="imports numpy, sklearn, torch, and no file") as raised:
         read({"train.py": SCRIPT, "model.py": "import torch", "unused.py": "import jax"})

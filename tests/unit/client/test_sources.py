@@ -67,7 +67,7 @@ def test_a_freeze_is_adapted_wherever_it_stands(lines, packages, notice):
 )
 def test_a_list_that_works_is_left_alone(text):
     source = source_of({f"app/{LIST}": text}, folder="app")
-    assert (source.needs.source, source.notices) == (LIST, [])
+    assert (source.needs.source, *source.notices, *source.passed_over) == (LIST,)
 
 
 @pytest.mark.parametrize(
@@ -85,8 +85,14 @@ def test_an_export_of_conda_loses_what_belongs_to_its_system(entries, system):
     assert system in source.notices[0]
 
 
-@pytest.mark.parametrize("entries", [["python=3.11.9=h1_0", "libgcc-ng=13=h1_0"], ["python=3.11.9", "libcxx=17"]])
-def test_a_file_of_conda_that_fits_linux_is_left_alone(entries):
+def test_an_export_from_linux_outlives_its_builds():
+    entries = ["python=3.11.9=h1_0", "libgcc-ng=13=h1_0", "wheel=0.41.0=pyh1_0"]
+    source = source_of({"environment.yml": f"channels: [conda-forge]\ndependencies: {entries}"})
+    assert (source.needs.conda_pins, source.needs.conda, source.notices) == (entries, ["python=3.11", "wheel"], [])
+
+
+def test_a_file_of_conda_that_was_written_on_a_mac_is_left_alone():
+    entries = ["python=3.11.9", "libcxx=17"]
     source = source_of({"environment.yml": f"channels: [conda-forge]\ndependencies: {entries}\nprefix: /Users/ada"})
     assert (source.needs.conda, source.notices) == (entries, [])
 
@@ -98,7 +104,7 @@ def test_a_requirements_file_that_conda_has_written():
 
 def test_a_stub_setup_hides_nothing_and_is_not_asked_for_dependencies():
     files = {"setup.py": STUB, "gpu.yml": "dependencies: [a]", "env_macos.yml": "dependencies: [a]", "env.yml": "a: 1"}
-    assert source_of(files).notices == ["gpu.yml is not used. To install from it, add --with gpu.yml"]
+    assert source_of(files).passed_over == ["gpu.yml is not used. To install from it, add --with gpu.yml"]
     assert not source_of(files).is_declared
     needs = source_of(files, ["gpu.yml"]).needs
     assert (needs.source, needs.conda, needs.local) == ("", ["a"], ["-e ."])
@@ -122,7 +128,7 @@ def test_a_setup_that_may_bring_modules_counts_as_declared(argument):
     ],
 )
 def test_a_place_with_dependencies_is_named(files, end):
-    (notice,) = source_of(files, folder="app", command="python train.py --game maze").notices
+    (notice,) = source_of(files, folder="app", command="python train.py --game maze").passed_over
     assert notice.endswith(end)
 
 
@@ -136,7 +142,7 @@ def test_a_place_with_dependencies_is_named(files, end):
     ],
 )
 def test_nothing_is_said_if_nothing_is_missing(files, more):
-    assert source_of(files, more).notices == []
+    assert source_of(files, more).passed_over == []
 
 
 @pytest.mark.parametrize(

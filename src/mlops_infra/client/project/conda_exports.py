@@ -1,4 +1,4 @@
-"""Loosens what `conda env export` has written for another system or for Anaconda's channel."""
+"""Loosens what `conda env export` has written, whose exact builds a run may not get."""
 
 from __future__ import annotations
 
@@ -38,6 +38,10 @@ def foreign_system(packages: Sequence[str], prefix: str) -> str:
     if is_complete and builds["python"] and not prefix.startswith("/home/"):
         return "macOS"
     return ""
+
+
+def is_export_from_linux(packages: Sequence[str]) -> bool:
+    return any(found and found[3] and _OF_LINUX.fullmatch(found[1]) for found in map(_EXPORTED.fullmatch, packages))
 
 
 def for_linux(packages: Sequence[str]) -> tuple[list[str], list[str]]:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
-from mlops_infra.client.project.conda_exports import for_conda_forge, for_linux, foreign_system
+from mlops_infra.client.project.conda_exports import for_conda_forge, for_linux, foreign_system, is_export_from_linux
 from mlops_infra.client.project.files import lenient_text_of, table_of, text_of, tool, upwards
 from mlops_infra.client.project.poetry import poetry_lines
 from mlops_infra.client.project.tree import Tree
@@ -102,6 +102,10 @@ def _of_document(name: str, document: object) -> CondaFile:
         packages, pins = for_linux(packages)
     elif asks_for_anaconda or not named:
         packages, pins = for_conda_forge(packages)
+    elif is_export_from_linux(packages):
+        # A channel withdraws broken builds, and a mirror may never have had them.
+        pins = [entry.removeprefix("defaults::") for entry in packages if entry]
+        packages, _ = for_conda_forge(packages)
     channels = [channel for channel in named if channel not in (*_OF_ANACONDA, "nodefaults")]
     return CondaFile(
         packages=[entry.removeprefix("defaults::") for entry in packages if entry],

@@ -40,6 +40,8 @@ class Plan:
     variables: dict[str, str]
     is_declared: bool
     tags: dict[str, str]
+    has_other_sources: bool
+    """Whether a notice has named a place with dependencies that is not used."""
 
 
 def plan_environment(
@@ -55,7 +57,7 @@ def plan_environment(
     """Returns the plan for a command. `more`, `python` and `as_of` are as the options give them. Raises InfraError."""
     of_pip = [package for package in more if not package.startswith(CONDA)]
     source = find_source(tree, words, [*of_pip, *_choices_of_uv_run(words)])
-    for notice in source.notices:
+    for notice in (*source.notices, *source.passed_over):
         say(notice)
     needs = replace(source.needs, as_of=day_of(as_of, tree))
     tags = {}
@@ -83,7 +85,7 @@ def plan_environment(
     if imports_from_above(tree, words):
         needs = replace(needs, paths=[tree.folder])
     name_nvcc(tree, source, needs, say)
-    return Plan(needs, python, source.variables, source.is_declared, tags)
+    return Plan(needs, python, source.variables, source.is_declared, tags, bool(source.passed_over))
 
 
 def with_python(needs: Needs, python: str, more: Sequence[str]) -> tuple[Needs, str]:
@@ -164,6 +166,11 @@ def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Call
     is_sure = is_direct and b"sys.path" not in tree.files[path_of(tree, words[1])] and certain != ["pkg_resources"]
     has_packages = bool(given or plan.needs.packages)
     if certain and is_sure and not has_packages:
+        if plan.has_other_sources:
+            raise InfraError(
+                f"{words[1]} imports {', '.join(certain)}, and no file of dependencies is in use",
+                remedy=f"Use the file that is named above, or add {options(certain)}. These names are guessed.",
+            )
         raise InfraError(
             f"{words[1]} imports {', '.join(certain)}, and no file of the project names its dependencies",
             details=f"In some cases it also imports {', '.join(possible)}." if possible else "",

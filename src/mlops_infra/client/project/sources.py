@@ -55,6 +55,8 @@ class Source:
     """Pins such as `torch==2.1.0+cu118`, which are taken if the index has them."""
     variables: dict[str, str] = field(default_factory=dict)
     notices: Sequence[str] = ()
+    passed_over: Sequence[str] = ()
+    """The notices about other places that have dependencies."""
 
 
 def find_source(tree: Tree, words: Sequence[str], more: Sequence[str] = ()) -> Source:
@@ -70,7 +72,7 @@ def find_source(tree: Tree, words: Sequence[str], more: Sequence[str] = ()) -> S
                 source = _with_list(tree, source, lines, file)
         if files or source.needs.is_script:
             return source
-        return replace(source, notices=[*source.notices, *_passed_over(tree, words, source, more)])
+        return replace(source, passed_over=_passed_over(tree, words, source, more))
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         brief = "A value in a file of dependencies, a lock file or the script's header is missing or has the wrong type"
         raise ConfigError(brief, details=str(error)) from None
