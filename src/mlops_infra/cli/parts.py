@@ -29,6 +29,7 @@ _INGRESS = frozenset({"ingress", "lb", "client-address", "masters"})
 _MONITORING = _INGRESS | {"monitoring", "storage", "dns"}
 """Its pages are behind the ingress controller. A part with alerts or dashboards needs these phases too."""
 _SHARED = frozenset({"shared", "shared-hosts"})
+_FOLDERS = frozenset({"folders", "folders-hosts"})
 
 PARTS = {
     "hosts": Part(frozenset({"hosts", "runtime"})),
@@ -44,10 +45,14 @@ PARTS = {
     "logging": Part(_MONITORING | {"logging", "journals"}),
     "gpu": Part(_MONITORING | {"gpu", "gpu-hosts", "gpu-labels"}, ("nodes",)),
     "ml": Part(
-        _MONITORING | {"ml", "ml-hosts", "queue", "workbench", "workbench-hosts", *_SHARED, "access", "volumes"}
+        _MONITORING
+        | _FOLDERS
+        | {"ml", "ml-hosts", "queue", "workbench", "workbench-hosts", *_SHARED, "access", "volumes"}
     ),
     "queue": Part(_MONITORING | {"queue", "access"}, status_of="ml"),
     "shared": Part(_MONITORING | _SHARED | {"access"}, status_of="ml"),
+    # The phase `hosts` removes the service from a node that has lost its last folder.
+    "folders": Part(_MONITORING | _FOLDERS | {"access", "hosts"}, status_of="ml"),
     "workbench": Part(
         _MONITORING | _SHARED | {"workbench", "workbench-hosts", "ml", "ml-hosts", "access"}, status_of="ml"
     ),

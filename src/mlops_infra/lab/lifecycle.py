@@ -17,6 +17,7 @@ from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, keys, machine, mirroring, network, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
+from mlops_infra.lab.folders import create_folders
 from mlops_infra.lab.gpu import install_driver
 from mlops_infra.lab.overlay import make_overlay
 from mlops_infra.lab.paths import HOSTS, NAS, STATE
@@ -91,6 +92,7 @@ def up(
         power_on([one for one in lab.twin.hosts if host.leader(one.name, hierarchies) is None], lab, hierarchies, emit)
         if nas := nas_path(cluster):
             _note(emit, f"{NAS} is a stand-in for a NAS: hosts mount it at {nas} when they are powered on")
+        create_folders(cluster, lab.twin, config)
         if filled is not None:
             mirroring.serve(filled, lab.twin, site.directory, hierarchies)
             install_driver([lab.twin.host(one.name) for one in cluster.nodes if one.gpu], config, emit)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.builds.prebuilt import prebuilt
+from mlops_infra.lab.folders import without_exports
 from mlops_infra.lab.twin import Twin, nas_path
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.registry import addons
@@ -112,6 +113,8 @@ def make_overlay(
         }
     if cluster.ml.shared and cluster.ml.shared.nfs:
         overlay["ml"] = {"shared": {"nfs": None, "path": nas_path(cluster)}}
+    if any(folder.nfs for folder in cluster.ml.folders):
+        overlay.setdefault("ml", {})["folders"] = without_exports(cluster)
     return overlay
 
 

@@ -5,6 +5,7 @@ The arguments are the archive's path, the cache's size, the addresses of the dat
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import sys
@@ -13,11 +14,13 @@ from threading import Event
 
 from mlops_infra.pod.common.contract import OWN_LOGIN
 from mlops_infra.pod.common.environment import WORK
+from mlops_infra.pod.common.folders import DATA_VARIABLE
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
+from mlops_infra.pod.node_cache.folder_check import check_folders
 from mlops_infra.pod.serving.archives import unpack
 
 _LONGEST_PULL = 3 * 3600
@@ -32,6 +35,7 @@ def main(path: str, cache_size: str, *more: str) -> None:
     (cache.CACHE / "environments").mkdir(exist_ok=True)
     own = {name.removeprefix(OWN_LOGIN): value for name, value in os.environ.items() if name.startswith(OWN_LOGIN)}
     try:
+        check_folders(json.loads(os.environ.get(DATA_VARIABLE, "{}")), say)
         unpack(Tracking(own, retry_seconds=120), path, digest)
     except RunError as error:
         sys.exit(f"mlops: {error.problem} {error.remedy}")

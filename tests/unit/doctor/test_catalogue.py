@@ -197,6 +197,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "gpu.cdi": [lambda: with_gpu("stale /usr/lib/libcuda.so.1 no longer exists\n")],
     "gpu.uvm": [lambda: with_gpu("without-uvm /var/run/cdi/k8s.device-plugin.nvidia.com-gpu.json\n")],
     "gpu.plugin": [lambda: with_gpu("", allocatable=1)],
+    "folders.readable": [lambda: Platform(cluster=cluster_of(ml={"folders": [{"name": "sets", "path": "/data"}]}))],
     "shared.folder": [lambda: Platform(cluster=cluster_of(ml={"shared": {"path": "/mnt/ml"}}))],
     "workbench.keeper": [lambda: with_caches(keeper=ABSENT)],
     "workbench.caches": [lambda: with_caches(free=18)],

@@ -548,6 +548,7 @@ CASES: tuple[Case, ...] = (
     Case("MlServiceDown", *_both('kube_deployment_status_replicas_available{namespace="mlops-ml",deployment="mlflow"}', "0x60", "1x60")),
     Case("MlServiceDown", *({**one, 'kube_statefulset_replicas{namespace="mlops-ml",statefulset="objects"}': "3x60"} for one in _both('kube_statefulset_status_replicas_ready{namespace="mlops-ml",statefulset="objects"}', "1x60", "2x60"))),
     Case("MlQueueDown", *_both('kube_deployment_status_replicas_available{namespace="kueue-system"}', "0x60", "1x60")),
+    Case("DataFolderFails", *_both('data_folder_works{folder="sets",node="w1"}', "0x30", "1x30")),
     Case("SharedFolderFails", *_both('shared_folder_works{node="w1"}', "0x30", "1x30")),
     Case("MlEndpointDown", _endpoint("1x27 0x30"), _endpoint("1x28 0x30")),
     Case("MlEndpointDown", _endpoint("1x9 0x50"), _endpoint("1x9 0x50", autoscaler="other")),

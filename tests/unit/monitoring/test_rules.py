@@ -38,7 +38,7 @@ def cluster() -> Cluster:
     bucket = {"bucket": "backups", "access_key": "a", "secret_key": "s"}
     on |= {"backup": {"copies": [{"name": "s3", "s3": bucket}], "volumes": {"enabled": True}}}
     on |= {"ingress": {"domain": "ml.example.org"}, "ml": {"tracking": True, "queue": True}}
-    on["ml"] |= {"shared": {"path": "/mnt/ml"}}
+    on["ml"] |= {"shared": {"path": "/mnt/ml"}, "folders": [{"name": "sets", "path": "/data"}]}
     on |= {"workbench": {"enabled": True}}
     return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **on})
 

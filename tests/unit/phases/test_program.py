@@ -48,8 +48,8 @@ def test_the_page_of_phases_has_them_all_in_order(make: Callable[..., Cluster], 
     with_gpu = Host(name="w", address="10.0.0.9", gpu="nvidia")
     phases = install_phases(everything.with_hosts(workers=(with_gpu,)), replace(context, addons=()))
     # These two need upstream's manifests.
-    *names, last = (phase.name for phase in phases)
-    assert list(dict.fromkeys(told)) == [*names, "ml-ready", "queue-ready", last]
+    *names, shared, folders = (phase.name for phase in phases)
+    assert list(dict.fromkeys(told)) == [*names, "ml-ready", "queue-ready", shared, folders]
 
 
 def test_every_addon_is_a_part_and_parts_name_phases_that_exist(cluster, context):
@@ -159,6 +159,7 @@ def test_without_a_load_balancer_the_only_master_is_the_endpoint(
         "ml",
         "queue",
         "shared",
+        "folders",
         "workbench",
         "hosts",
         "runtime",

@@ -69,6 +69,7 @@ SETTINGS: Mapping[str, dict[str, Any]] = {
     "mirrors.credentials": {"mirrors": {"apt": APT, "credentials": {"10.0.0.9": {"user": "u", "password": VALUE}}}},
     "mirrors.registries": {"mirrors": {"registries": {"docker.io": "http://10.0.0.9:5000"}}},
     "logging": {"logging": {"store": "victorialogs"}},
+    "ml.folders": {"ml": {"folders": [{"name": "sets", "nfs": "nas.example.org:/sets"}]}},
     "ml.shared": {"ml": {"shared": {"nfs": "nas.example.org:/ml"}}},
     "monitoring.dashboards": {"monitoring": {**WATCH, "dashboards": ["own.json"]}},
     "monitoring.receivers": {"monitoring": {**WATCH, "receivers": [RECEIVER]}},

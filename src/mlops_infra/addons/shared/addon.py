@@ -4,21 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from mlops_infra.addons.shared.host import NFS_CLIENT, hosts_phase, ready_phase
-from mlops_infra.addons.shared.report import LINKS, MEMBER
+from mlops_infra.addons.shared.host import hosts_phase, ready_phase
+from mlops_infra.addons.shared.report import LINKS
 from mlops_infra.core import API, Phase, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.capabilities import IsMonitored, OnHost, RunsOnHosts
 from mlops_infra.phases.addon.manifests import manifests
-from mlops_infra.phases.addon.team_volumes import free_released_volumes
+from mlops_infra.phases.addon.team_volumes import GROUP_ANNOTATION, MEMBER, NFS_CLIENT, free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects
 
 __all__ = ["ADDON"]
 
-_GROUP = {"pv.beta.kubernetes.io/gid": str(MEMBER)}
-"""The kubelet adds this group to every pod with the volume, whatever its user is."""
+_GROUP = {GROUP_ANNOTATION: str(MEMBER)}
 
 
 class SharedFolder(RunsOnHosts, IsMonitored):

@@ -6,19 +6,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.addons.shared.report import LINKS, MEMBER, RUN, STATUS, UNIT, fault_of, faults, stamp
+from mlops_infra.addons.shared.report import LINKS, RUN, STATUS, UNIT, fault_of, faults, stamp
 from mlops_infra.core import Change, Facts, FailurePolicy, Kind, Phase, Probe, Resource, Shell, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import Shared
 from mlops_infra.phases.addon.objects import digest
+from mlops_infra.phases.addon.team_volumes import MEMBER, NFS_CLIENT
 from mlops_infra.phases.context import TEXTFILES, PhaseContext
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["NFS_CLIENT", "hosts_phase", "ready_phase"]
+__all__ = ["hosts_phase", "ready_phase"]
 
-NFS_CLIENT = "nfs-common"
 _HOSTS, _READY = "shared-hosts", f"shared{READY}"
 _SCRIPT = "/usr/local/lib/mlops-infra/mlops-infra-shared"
 _SERVICE = """\

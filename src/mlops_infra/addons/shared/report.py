@@ -3,29 +3,20 @@
 from __future__ import annotations
 
 from shlex import quote
-from typing import NamedTuple
 
 from mlops_infra.core import Command, Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.objects import digest
+from mlops_infra.phases.addon.team_volumes import MEMBER, Fault
 
-__all__ = ["LINKS", "MEMBER", "RUN", "STATUS", "UNIT", "Fault", "fault_of", "faults", "stamp"]
+__all__ = ["LINKS", "RUN", "STATUS", "UNIT", "fault_of", "faults", "stamp"]
 
 UNIT = "mlops-infra-shared.service"
 RUN = "/run/mlops-shared"
 """An export is mounted below it, so it must stay outside of all that `reset` deletes or searches."""
 LINKS = f"{RUN}/teams"
-MEMBER = 1000
-"""The user and the group of the teams' pods."""
 STATUS = Command("shared", f"find {RUN}/status -mmin -2 -exec cat {{}} +")
 """`STAMP STATE`, then the messages of programs. It is a local file, so a NAS that hangs does not delay the answer."""
-
-
-class Fault(NamedTuple):
-    brief: str
-    cause: str
-    remedy: str
-    evidence: str = ""
 
 
 def stamp(cluster: Cluster) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from copy import deepcopy
 from decimal import Decimal
 
+from mlops_infra.client.base.folders import nodes_with, whereabouts
 from mlops_infra.client.base.session import ForbiddenError, Session
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import Amounts, is_of_platform, matches, requests_of, used_on_nodes
@@ -14,6 +15,7 @@ from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.folder_mounts import claimed_folders
 
 Taken = Mapping[str, Amounts]
 """The requests that will not end while a pod waits, by node."""
@@ -43,8 +45,9 @@ def platform_requests(session: Session) -> Taken:
 def with_companions(taken: Taken, companions: Iterable[Json], nodes: Sequence[Node]) -> Taken:
     """Adds the pods that have to run at the same time, if there is only one node for them."""
     added = {name: dict(amounts) for name, amounts in taken.items()}
-    for pod in map(Pod, companions):
-        allowed = [node for node in nodes if matches(pod, node)]
+    for template in companions:
+        pod = Pod(template)
+        allowed = [node for node in nodes_with(claimed_folders(template), nodes) if matches(pod, node)]
         if len(allowed) == 1:
             amounts = added.setdefault(allowed[0].name, {})
             for name, amount in requests_of(pod).items():
@@ -55,12 +58,17 @@ def with_companions(taken: Taken, companions: Iterable[Json], nodes: Sequence[No
 def refuse_without_room(template: Json, count: int, nodes: Sequence[Node], taken: Taken) -> None:
     """Raises InfraError if `count` such pods do not fit even when all other runs have ended."""
     pod = Pod(template)
+    folders = claimed_folders(template)
+    places = "; ".join(whereabouts(name, nodes) for name in folders)
+    nodes = nodes_with(folders, nodes)
     why = why_no_room(pod, count, nodes, {}).removesuffix(", so lower its `parallelism`")
     if not why and (why := why_no_room(pod, count, nodes, taken)):
         why = f"{why.removesuffix(' free')} beside the pods that have to keep running"
     if why:
         options = _fitting_options(template, count, nodes, taken)
         remedy = f"It fits with {options}." if options else _ASK_FOR_LESS
+        if folders:
+            raise InfraError(f"This cannot start on the nodes with its data: it {why}", details=places, remedy=remedy)
         raise InfraError(f"This could never start: it {why}", remedy=remedy)
 
 

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 
+from mlops_infra.client.base.folders import list_folders, with_folder_faults
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.run_options import is_run_name
 from mlops_infra.client.base.session import Session
@@ -25,6 +26,7 @@ from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import stop_children
+from mlops_infra.pod.jobs.folder_mounts import claimed_folders
 from mlops_infra.pod.jobs.objects import GRACE
 from mlops_infra.pod.jobs.sweep import PROGRESS
 
@@ -192,6 +194,8 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
         if job["metadata"]["uid"] in board.get("due", ()):
             reasons[job["metadata"]["name"]] = _DUE
     reasons |= _mount_failures(session, own)
+    needed = {job["metadata"]["name"]: claimed_folders(job["spec"]["template"]) for job in waiting}
+    folders = list_folders(session) if any(needed.values()) else []
 
     def explained(run: Run) -> Run:
         if run.reason and run.job not in reasons:
@@ -202,11 +206,10 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
             session.namespace, run.job, [pod for pod in own if pod.owner == run.job]
         )
         # The rest is a command of kubectl, or Kueue's count of the nodes.
-        return replace(
-            run,
-            reason=re.split("; if that lasts|: couldn't assign flavors to pod set main: topology", why)[0],
-            state="waiting" if why else "running",
-        )
+        reason = re.split("; if that lasts|: couldn't assign flavors to pod set main: topology", why)[0]
+        if reason and (names := needed.get(run.job)):
+            reason = with_folder_faults(reason, names, folders)
+        return replace(run, reason=reason, state="waiting" if why else "running")
 
     return [explained(run) if run.state == "waiting" else run for run in runs]
 

@@ -13,6 +13,7 @@ from mlops_infra.model.checks.clear_text import check_secrets
 from mlops_infra.model.checks.doubts import check_doubts
 from mlops_infra.model.checks.fields import check_fields
 from mlops_infra.model.checks.finding import ConfigFinding, added_later
+from mlops_infra.model.checks.folders import check_folders
 from mlops_infra.model.checks.gpu import check_gpus
 from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.model.checks.kubelet import check_kubelet
@@ -43,6 +44,7 @@ def check(cluster: Cluster, document: Mapping[str, Any], *, today: date) -> Iter
     yield from check_addons(cluster)
     yield from check_gpus(cluster)
     yield from check_ml(cluster)
+    yield from check_folders(cluster)
     yield from check_user_addons(cluster)
     yield from check_access(cluster)
     yield from check_teams(cluster)

@@ -17,6 +17,7 @@ from mlops_infra.model.sections.values import (
     HostOrAddress,
     LabelValue,
     NamespaceName,
+    NodeName,
     QualifiedName,
     example,
     matches,
@@ -29,6 +30,7 @@ __all__ = [
     "SINGLE_GARAGE",
     "STORE_NAMES",
     "Database",
+    "Folder",
     "Ml",
     "RunningStore",
     "Shared",
@@ -52,6 +54,11 @@ _Export = Annotated[
         "an export such as `nas.example.com:/export/ml`",
     ),
     example("nas.example.com:/export/ml"),
+]
+_FolderName = Annotated[
+    str,
+    matches(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?", "a name of up to 40 lower-case letters, digits and `-`"),
+    example("imagenet"),
 ]
 
 
@@ -100,6 +107,32 @@ class Shared(Section):
         return self.nfs or self.path or ""
 
 
+class Folder(Section):
+    """Data that stays where it is: either `path` or `nfs`. Users read it with `--data NAME:/PATH`."""
+
+    name: _FolderName
+    path: _Folder | None = None
+    """A folder that the hosts have, on a disk of their own or on storage that the site has mounted."""
+    nfs: _Export | None = None
+    """An export of the site's NAS, which the hosts mount read-only."""
+    hosts: Annotated[tuple[NodeName, ...], Field(min_length=1)] | None = None
+    """The nodes that have it. Default: all that run pods."""
+    teams: Annotated[tuple[NamespaceName, ...], Field(min_length=1)] | None = None
+    """The teams and operators' namespaces that may read it. Default: all."""
+    group: Annotated[int, Field(ge=1, le=2**31 - 1)] | None = None
+    """The ID of a group that may read the files. Pods with the folder get it, besides their user and group 1000."""
+
+    @model_validator(mode="after")
+    def _has_one_kind(self) -> Self:
+        if (self.nfs is None) == (self.path is None):
+            raise ValueError("a folder needs either `path` or `nfs`")
+        return self
+
+    @property
+    def source(self) -> str:
+        return self.path or self.nfs or ""
+
+
 class Ml(Section):
     """Services for machine learning. One that is switched off keeps its data."""
 
@@ -137,6 +170,8 @@ class Ml(Section):
     """The site's own bucket for artifacts and images, instead of the object store that `up` installs."""
     shared: Shared | None = None
     """`/shared`, the same folder in all runs and notebooks of a team. mlops-infra never moves or deletes its files."""
+    folders: tuple[Folder, ...] = ()
+    """Read-only folders on hosts or on a NAS, for `--data`. mlops-infra never changes or deletes their files."""
 
     _running: RunningStore = PrivateAttr(RunningStore())
 

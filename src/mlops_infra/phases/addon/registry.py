@@ -24,6 +24,7 @@ FOLDERS = (
     "ml",
     "queue",
     "shared",
+    "folders",
     "workbench",
 )
 """In the order of installation."""

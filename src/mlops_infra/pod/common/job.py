@@ -10,6 +10,7 @@ from typing import NoReturn
 
 from mlops_infra.pod.common.api import Api, conditions
 from mlops_infra.pod.common.contract import RESULT, Order, Result
+from mlops_infra.pod.common.folders import folder_names
 from mlops_infra.pod.common.lost_pods import free_lost_pods, is_lost
 from mlops_infra.pod.common.web import Json
 
@@ -138,6 +139,7 @@ class Job:
         self.stopping = Event()
         self.peers: list[str] = []
         self.has_predecessors = False
+        self._has_folders = bool(folder_names(order.recipe.data))
         self.api = Api(os.environ["NAMESPACE"], retry_seconds=60)
 
     def pods(self) -> dict[str, Json]:
@@ -208,6 +210,11 @@ class Job:
         if result.exit_code:
             patch["spec"] = {"backoffLimit": 0}
         self.api("PATCH", f"jobs/{self.name}", patch)
+        if result.exit_code and self._has_folders:
+            # The kubelet tries for ever to mount a part of a folder that is not there, and the pod would keep its GPUs.
+            own = self.pods().get(self.pod_name)
+            if own and own["status"].get("phase") == "Pending":
+                self.api("DELETE", f"pods/{self.pod_name}")
 
     def note_wait(self, reason: str | None) -> None:
         self.api("PATCH", f"jobs/{self.name}", {"metadata": {"annotations": {WAITS: reason}}})

@@ -15,12 +15,14 @@ from mlops_infra.pod.common import contract, shipping
 from mlops_infra.pod.common.api import GROUPS
 from mlops_infra.pod.common.contract import ABOUT, Gpus, Inside, Order, Recipe, Settings
 from mlops_infra.pod.common.environment import CONTROL, DRIVER
+from mlops_infra.pod.common.folders import is_folder
 from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG
 from mlops_infra.pod.common.program import shell_script
 from mlops_infra.pod.common.programs_release import PROGRAMS, RELEASE
 from mlops_infra.pod.common.shipping import Programs
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.folder_mounts import add_folders
 
 GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
@@ -201,6 +203,8 @@ def _pod_of_job(order: Order, settings: Settings) -> Json:
         spec["affinity"] |= order.placement.affinity
         spec["containers"].append(_program(order, settings, grace))
         spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in settings.claims)
+        agent, program = spec["containers"]
+        add_folders(spec, recipe.data, checker=agent, program=program)
     if order.has_lasting_folder:
         _keep_folders_on_node(spec)
     if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
@@ -293,4 +297,5 @@ def data_mounts(recipe: Recipe) -> list[Json]:
     return [
         {"name": "cache", "mountPath": path, "subPathExpr": f"views/$(MLOPS_POD)/{number}", "readOnly": True}
         for number, path in enumerate(recipe.data)
+        if not is_folder(recipe.data[path])
     ]

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Event
 
+from mlops_infra.pod.common.folders import is_folder
 from mlops_infra.pod.common.job import RunError, StoppedError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.text import size_text
@@ -46,8 +47,10 @@ class DataSets:
     """Whether the cached objects will do while the store is away. A run waits for the present ones."""
 
     def provide_all(self, urls: Iterable[str], view: Path) -> None:
-        """Fills a numbered folder in a pod's view for each address, with the S3 login of this process."""
+        """Fills a numbered folder in a pod's view for each address in S3, with the login of this process."""
         for number, url in enumerate(urls):
+            if is_folder(url):
+                continue
             # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
             for path in (view / str(number)).glob("*"):
                 remove(path)

@@ -6,6 +6,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
 
+from mlops_infra.pod.common.folders import is_folder
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.s3 import Bucket, Entry
 from mlops_infra.pod.common.web import RequestError
@@ -43,6 +44,8 @@ def digest_of_data(urls: Iterable[str], variables: Mapping[str, str]) -> str:
     """
     digest = hashlib.sha256()
     for url in urls:
+        if is_folder(url):
+            continue  # Replicas read it as it is, so its files are no part of a version.
         files = Source(url, variables, retry_seconds=60).files()
         # Stores differ in the order of their listings.
         listed = sorted((path, entry.etag, entry.size) for path, entry in files)
