@@ -61,6 +61,7 @@ nav:
           - how-to/gpu.md
           - how-to/teams.md
           - how-to/shared-folder.md
+          - how-to/data-folders.md
           - how-to/ml-data.md
           - how-to/object-store.md
           - how-to/caches.md

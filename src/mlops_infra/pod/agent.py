@@ -48,6 +48,7 @@ from mlops_infra.pod.jobs.stored_weights import StoredWeights
 from mlops_infra.pod.jobs.sweep import RunningSweep
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
+from mlops_infra.pod.node_cache.folder_check import check_folders_of_run
 from mlops_infra.pod.node_cache.source import digest_of_data
 from mlops_infra.pod.node_cache.weights import copy_weights
 from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
@@ -113,6 +114,7 @@ class Agent:
         tags, stored, has_notes = when_possible(lambda: self.fetch(keeping))
         if EXIT_CODE in tags:
             return int(tags[EXIT_CODE])
+        check_folders_of_run(recipe, self.log.say)
         # The installation adds files.
         files = digest_of_folder(CODE) if self.order.rollout else ""
         if needs := recipe.needs:

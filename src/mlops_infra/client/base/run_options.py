@@ -212,9 +212,9 @@ def data_sets(given: Sequence[str]) -> dict[str, str]:
     """Returns the addresses of `--data`, by their folders. Raises UsageError."""
     found: dict[str, str] = {}
     for text in given:
-        parts = re.fullmatch(r"(s3://[\w.-]+(?:/.*)?):(/[^/:][^:]*)", text, re.ASCII)
+        parts = re.fullmatch(r"((?:s3://[\w.-]+|[\w{][\w{}-]*)(?:/.*)?):(/[^/:][^:]*)", text, re.ASCII)
         if not parts or "/.." in parts[2]:
-            remedy = "Write it as s3://datasets/images:/data, with an absolute path after the colon."
+            remedy = "Write it as s3://datasets/images:/data, or as NAME:/data for a folder in `mlops ps --all`."
             raise UsageError(f"--data {text} does not name objects and a folder", remedy=remedy)
         folder = PurePosixPath(parts[2])
         for other in map(PurePosixPath, (*_TAKEN.split(), *found)):

@@ -269,11 +269,12 @@ def notebook(
 @app.command()
 def ps(
     all_: bool = typer.Option(
-        False, "--all", "-a", help="Also show ended runs, the runs of sweeps, and GPU types and usage."
+        False, "--all", "-a", help="Also show ended runs, the runs of sweeps, data folders, and GPU types and usage."
     ),
     as_json: bool = shared.JSON,
 ) -> None:
     """List runs, notebooks, schedules and endpoints. Shows why a run is waiting."""
+    from mlops_infra.client.base.folders import list_folders
     from mlops_infra.client.base.gpus import gpu_queue
     from mlops_infra.client.runs.runs import all_runs, own_jobs, under_way
     from mlops_infra.client.runs.schedules import list_schedules
@@ -286,7 +287,8 @@ def ps(
     if not all_:
         runs = under_way(runs)
     gpus = gpu_queue(session, jobs) if all_ else None
-    screen.listing(runs, list_endpoints(session), gpus, list_schedules(session))
+    folders = list_folders(session) if all_ else None
+    screen.listing(runs, list_endpoints(session), gpus, list_schedules(session), folders)
 
 
 @app.command()

@@ -43,7 +43,10 @@ EXPERIMENT = typer.Option(
     "", "--experiment", metavar="NAME", help="The MLflow experiment. Default: the script's, or the project's name."
 )
 DATA = typer.Option(
-    [], "--data", metavar="s3://BUCKET/PATH:FOLDER", help="Mount a dataset read-only, cached on the node (repeatable)."
+    [],
+    "--data",
+    metavar="SOURCE:PATH",
+    help="Mount s3://BUCKET/PATH, or a folder NAME/PART of `ps --all`, read-only (repeatable).",
 )
 SAVE_LIMIT = typer.Option(
     None,

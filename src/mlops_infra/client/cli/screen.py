@@ -13,6 +13,7 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
 
 if TYPE_CHECKING:
+    from mlops_infra.client.base.folders import Folder
     from mlops_infra.client.runs.runs import Run
     from mlops_infra.client.runs.schedules import Schedule
     from mlops_infra.client.serving.endpoint_keys import Caller
@@ -87,6 +88,7 @@ class Screen:
         endpoints: Sequence[Endpoint],
         gpus: dict[str, Any] | None = None,
         schedules: Sequence[Schedule] = (),
+        folders: Sequence[Folder] | None = None,
     ) -> None:
         style = style_for(sys.stdout)
         rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
@@ -99,9 +101,12 @@ class Screen:
             ready = f"{endpoint.ready}/{endpoint.replicas}"
             served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves)))
         parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, *_gpu_tables(gpus or {})]
+        parts.append(_folder_rows(folders or ()))
         tables = ["\n".join(table(part, style)) for part in parts if len(part) > 1]
         shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
         shape["schedules"] = list(map(asdict, schedules))
+        if folders is not None:
+            shape["folders"] = list(map(asdict, folders))
         self.answer(
             shape, "\n\n".join(tables) or "Nothing is running. `mlops ps --all` also lists the runs of the last day."
         )
@@ -141,6 +146,11 @@ def _schedule_rows(schedules: Sequence[Schedule]) -> list[tuple[str, ...]]:
         every = f"{schedule.every} {schedule.time_zone}"
         rows.append((schedule.name, schedule.person, every, upcoming, result, _short(schedule.command)))
     return rows
+
+
+def _folder_rows(folders: Sequence[Folder]) -> list[tuple[str, ...]]:
+    rows = ((folder.name, ", ".join(folder.nodes) or "none", folder.fault_text) for folder in folders)
+    return [("FOLDER", "NODES", "FAULTS"), *rows]
 
 
 def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:

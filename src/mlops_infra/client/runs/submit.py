@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
+from mlops_infra.client.base.folders import nodes_with, refuse_unusable_folders
 from mlops_infra.client.base.gpu_types import choose_gpus, gpu_types
 from mlops_infra.client.base.gpus import refuse_without_queue, used_on_nodes
 from mlops_infra.client.base.login import home, outer_run
@@ -58,6 +59,7 @@ from mlops_infra.pod.common.contract import (
     Recipe,
     Rollout,
 )
+from mlops_infra.pod.common.folders import folder_names, is_folder
 from mlops_infra.pod.common.job import PARENT, PARENT_TAG, SCHEDULE_TAG, RunError
 from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.common.web import Json, RequestError
@@ -311,7 +313,10 @@ class Submission:
     def gpus(self) -> Gpus:
         """Raises InfraError if no node has GPUs of the wanted type."""
         needs_free_ones = bool(self.recipe.gpu_type) and self.recipe.nodes > 1
-        return choose_gpus(self.recipe, gpu_types(self.nodes, used_on_nodes(self.session) if needs_free_ones else None))
+        nodes = self.nodes
+        if needs_free_ones:
+            nodes = nodes_with(folder_names(self.recipe.data), nodes) or nodes
+        return choose_gpus(self.recipe, gpu_types(nodes, used_on_nodes(self.session) if needs_free_ones else None))
 
     @cached_property
     def _platform_requests(self) -> Taken:
@@ -347,6 +352,7 @@ class Submission:
             # `--again` starts from the same files as the run that it repeats.
             check_not_removed(self.session, earlier.id, earlier.artifacts, lambda _: None)
         first = with_values(self.recipe, self.recipe.sweep.values[0]) if self.recipe.sweep else self.recipe
+        refuse_unusable_folders(self.session, self.recipe)
         self._check_data(first)
         if self.recipe.sweep or self.recipe.timetable:
             order = self._order(Identity(self.id, ""), None)
@@ -467,7 +473,7 @@ class Submission:
         if any(name.startswith("AWS_") for name in (*recipe.env, *recipe.secrets)):
             return
         to_be_copied = {recipe.weights.url} if recipe.weights else set()
-        for url in set(recipe.data.values()) - to_be_copied:
+        for url in {address for address in recipe.data.values() if not is_folder(address)} - to_be_copied:
             if "AWS_ENDPOINT_URL" not in variables:
                 remedy = "Add --env AWS_ENDPOINT_URL=… --secret AWS_ACCESS_KEY_ID --secret AWS_SECRET_ACCESS_KEY"
                 raise UsageError(f"Your grant has no key for {url}", remedy=remedy)

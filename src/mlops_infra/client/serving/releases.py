@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from mlops_infra.client.base.folders import refuse_unusable_folders
 from mlops_infra.client.base.gpu_types import gpu_types
 from mlops_infra.client.base.login import ca_copy
 from mlops_infra.client.base.room import refuse_without_room
@@ -169,6 +170,7 @@ class NewVersion:
             raise InfraError(f"{others[0].person} is releasing {name}", remedy=remedy)
         template = rollout.serving["deployments"]["spec"]["template"]
         own_pod = self.submission.own_pod(rollout)
+        refuse_unusable_folders(self.submission.session, self.submission.recipe)
         self.submission.refuse_impossible(template, self.serving.replicas, own_pod)
         if running and not self.serving.replaces:
             self._refuse_coexistence(template, running, own_pod)

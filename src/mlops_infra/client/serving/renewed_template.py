@@ -23,6 +23,7 @@ from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.pod.common.contract import KEY_MAP, Gpus, Recipe
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.folder_mounts import mounted_folders
 from mlops_infra.pod.jobs.objects import own_program
 from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import STORED, version_of
@@ -77,7 +78,7 @@ def _version(session: Session, deployment: Json) -> Version:
         image=program["image"],
         python=python[1] if python else "",
         secrets=serving.options.get("secrets", []),
-        data={mount["mountPath"]: "" for mount in views},
+        data={mount["mountPath"]: "" for mount in views} | mounted_folders(program),
         tags={"mlops.command": annotations[SERVES]},
     )
     return Version(

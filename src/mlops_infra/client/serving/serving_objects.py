@@ -25,6 +25,7 @@ from mlops_infra.pod.common.contract import (
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.folder_mounts import add_folders_to_replica
 from mlops_infra.pod.jobs.objects import (
     container,
     data_mounts,
@@ -207,6 +208,7 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
     spec, files = template["spec"], gateway.files(told, serving.program)
     spec["affinity"] |= version.gpus.affinity
     spec["initContainers"] = [_fetch(version)]
+    add_folders_to_replica(spec, recipe.data)
     spec["automountServiceAccountToken"] = False
     # As the first process of its container, a program without a handler would ignore SIGTERM.
     spec["shareProcessNamespace"] = True
