@@ -25,6 +25,7 @@ pytestmark = [
         "app/outage/moving.py",
         "app/outage/runs.py",
         "operations/replica_move.py",
+        "pod/jobs/failed_starts.py",
         "pod/jobs/lost_peers.py",
     ),
     pytest.mark.independent,

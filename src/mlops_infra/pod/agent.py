@@ -42,6 +42,7 @@ from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, not
 from mlops_infra.pod.install.installation import Installation, Installed
 from mlops_infra.pod.install.mlflow_runs import allow_own_runs
 from mlops_infra.pod.jobs.children import stop_children
+from mlops_infra.pod.jobs.failed_starts import refuse_another_start
 from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
 from mlops_infra.pod.jobs.stored_weights import StoredWeights
@@ -250,9 +251,9 @@ class Agent:
             if self.job.stopping.is_set():
                 raise StoppedError
             if (state := self.program_state()) and not program.started.is_set():
-                if state.get("exitCode") == Program.GAVE_UP:
-                    self.job.start_again()
-                raise RunError(f"The image did not start: {state.get('message')}", "It needs `sh` and `sleep`.")
+                refuse_another_start(state, self.job.pods().values())
+                self.log.say("the program's container did not start, so the run continues in a new pod")
+                self.job.start_again()
         keeping.start_saving(program)
         Thread(target=watch_disk, args=(SCRATCH, self.job.take_blame_for_disk), daemon=True).start()
         idle = IdleWatch(self.recipe.idle, CODE, self.log) if self.recipe.kind == "notebook" else None
