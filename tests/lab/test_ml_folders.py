@@ -12,6 +12,7 @@ pytestmark = [
     pytest.mark.covers(
         "addons/folders",
         "client/base/folders.py",
+        "client/runs/mount_failures.py",
         "pod/common/folders.py",
         "pod/jobs/folder_mounts.py",
         "pod/node_cache/folder_check.py",

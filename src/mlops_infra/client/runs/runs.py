@@ -16,10 +16,11 @@ from mlops_infra.client.base.folders import list_folders, with_folder_faults
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.run_options import is_run_name
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.mount_failures import mount_failures
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.common.contract import ABOUT, ORDER, SHARED_CLAIM, WITH_PROGRAM, Result
+from mlops_infra.pod.common.contract import ABOUT, ORDER, WITH_PROGRAM, Result
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, failure_of, has_ended, has_job_ended, is_final
 from mlops_infra.pod.common.notes import Note, read_notes
@@ -193,7 +194,7 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
     for job in waiting:
         if job["metadata"]["uid"] in board.get("due", ()):
             reasons[job["metadata"]["name"]] = _DUE
-    reasons |= _mount_failures(session, own)
+    reasons |= mount_failures(session, own)
     needed = {job["metadata"]["name"]: claimed_folders(job["spec"]["template"]) for job in waiting}
     folders = list_folders(session) if any(needed.values()) else []
 
@@ -212,26 +213,6 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
         return replace(run, reason=reason, state="waiting" if why else "running")
 
     return [explained(run) if run.state == "waiting" else run for run in runs]
-
-
-def _mount_failures(session: Session, pods: Sequence[Pod]) -> dict[str, str]:
-    """Returns by Job why its pod's node cannot mount a volume. Only events tell that."""
-    unmounted = {
-        pod.name: pod for pod in pods if pod.conditions.get("PodReadyToStartContainers", {}).get("status") == "False"
-    }
-    if not unmounted:
-        return {}
-    found = {}
-    for event in session.items("events", fieldSelector="reason=FailedMount"):
-        pod, message = unmounted.get(event["involvedObject"]["name"]), event["message"]
-        if pod is None:
-            continue
-        if SHARED_CLAIM in message:
-            remedy = "ask your administrator to run `mlops-infra doctor`"
-            found[pod.owner] = f"/shared is not available on {pod.node}; {remedy}"
-        elif not re.search("no relationship found|failed to sync \\w+ cache", message):  # These pass.
-            found.setdefault(pod.owner, f"{pod.node} cannot mount a volume: {message}")
-    return found
 
 
 def own_jobs(session: Session) -> list[Json]:
