@@ -135,3 +135,12 @@ def test_the_demo_of_one_server_builds_only_what_its_file_enables():
     plan = mirror_plan(cluster, make_twin(cluster), minimal=True)
     assert plan.codenames == ("trixie",)
     assert not plan.components & {"ingress", "metallb", "monitoring", "metrics", "queue", "registry", "victorialogs"}
+
+
+def test_no_host_of_a_lab_mounts_the_export_of_a_folder(config: Path) -> None:
+    config.write_text(FILE + "ml: {folders: [{name: sets, nfs: 'nas:/sets', hosts: [w1]}]}\n")
+    cluster = Cluster.model_validate(YAML(typ="safe").load(config))
+    overlay = config.with_name("overlay.yaml")
+    _write_overlay(cluster, make_twin(cluster), overlay, {}, "source")
+    folders = YAML(typ="safe").load(overlay)["ml"]["folders"]
+    assert folders == [{"name": "sets", "path": "/mnt/folder-stand-ins/sets", "hosts": ["w1"]}]

@@ -13,6 +13,11 @@ KUBECTL = """#!/bin/sh
 [ ! -e "$TOP/no-api" ] || { echo 'connection refused' >&2; exit 1; }
 case $* in *--list) echo folders.mlops-infra/former=ok ;; *) echo "$*" >"$TOP/labelled" ;; esac
 """
+MOUNT = """#!/bin/sh
+case $* in "-t nfs -o ro,"*) set -- --bind "$TOP/nas" "$6" ;; esac
+exec /bin/mount "$@"
+"""
+"""A stand-in for the client of NFS."""
 PRELUDE = """
 umask 022
 mount --make-rshared /
@@ -32,7 +37,8 @@ def node(make, tmp_path, monkeypatch):
     monkeypatch.setattr(host, "PLATFORM_PATHS", (f"{tmp_path}/platform",))
     sets = {"name": "sets", "path": f"{tmp_path}/disk/sets", "group": 2000}
     programs = {"kubectl": KUBECTL, "fstab": ""}
-    for name, folder in {"service": sets, "renamed": sets | {"name": "sets-2"}}.items():
+    nas = {"name": "sets", "nfs": "nas.invalid:/sets"}
+    for name, folder in {"service": sets, "with-nas": nas, "renamed": sets | {"name": "sets-2"}}.items():
         cluster = make(ml={"folders": [folder]}, storage={"path": f"{tmp_path}/volumes"})
         programs[name] = host.watch_script(cluster, cluster.pod_nodes[0].name)
     for name, text in programs.items():
@@ -87,6 +93,23 @@ def test_a_removed_folder_is_withdrawn(node):
     node("""
         disk disk/sets; is ok; "$TOP/renamed" once
         refused test -e $offered; refused grep -F views/sets. /proc/mounts; cat $offered-2/file disk/sets/file
+    """)
+
+
+def test_an_export_is_offered_once_the_nas_is_there(node, tmp_path):
+    (tmp_path / "mount").write_text(MOUNT)
+    node("""
+        chmod +x mount; mv with-nas service; is unmounted
+        disk nas; is ok; cat $offered/file; refused rm $offered/file
+        ./service stop; refused grep $TOP/run /proc/mounts; cat nas/file
+    """)
+
+
+def test_storage_that_hangs_is_withdrawn(node):
+    node("""
+        disk disk/sets; is ok
+        exec 8>"$(ls run/state/*.lock)"; flock 8; is silent; refused test -e $offered
+        flock -u 8; is ok; cat $offered/file
     """)
 
 
