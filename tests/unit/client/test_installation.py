@@ -17,7 +17,7 @@ from mlops_infra.mirror import httpd
 from mlops_infra.pod.common import environment
 from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.job import RunError
-from mlops_infra.pod.common.uv_program import Uv
+from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.install.builds import Installer, settings_of_builds
 from mlops_infra.pod.install.conda import Micromamba
 from mlops_infra.pod.node_cache import cache
@@ -152,6 +152,11 @@ def test_a_failed_build_names_what_it_lacks(run, package, remedy):
     with pytest.raises(RunError) as raised:
         run(extension(first="raise OSError('CUDA_HOME environment variable is not set')"), package, local=["."])
     assert remedy in raised.value.remedy
+
+
+def test_a_long_traceback_does_not_hide_the_compilers_error():
+    line = "a.cpp:3:10: fatal error: b.h: No such file or directory"
+    assert UvError(line + "\n  File setup.py" * 500).problem.endswith(line)
 
 
 def test_nvcc_builds_for_the_runs_gpus():

@@ -26,23 +26,30 @@ def variables_for_build(environment: Path | None, tools: Path) -> dict[str, str]
     """Returns the variables with which a build finds the packages and programs of both folders, in this order."""
     libraries = [tools]
     programs = [tools / "bin"]
-    variables = {}
+    variables: dict[str, str] = {}
     if environment:
         libraries[:0] = environment.glob("lib/python3*/site-packages")
         programs.insert(0, environment / "bin")
-    if environment and has_nvcc(environment):
-        # The container that builds sees no GPU, and each of nvcc's jobs takes gigabytes of memory.
-        variables = {"CUDA_HOME": str(environment), "FORCE_CUDA": "1", "MAX_JOBS": "4"}
-        for target in environment.glob("targets/*-linux"):
-            variables |= {"CPATH": f"{target}/include", "LIBRARY_PATH": f"{target}/lib:{target}/lib/stubs"}
+        variables = _for_compilers(environment)
     variables = {name: os.environ.get(name, value) for name, value in variables.items()}
     variables["PYTHONPATH"] = os.pathsep.join(map(str, libraries))
     variables["PATH"] = os.pathsep.join([*map(str, programs), os.environ["PATH"]])
     return variables
 
 
-def has_nvcc(environment: Path) -> bool:
-    return (environment / "bin/nvcc").exists()
+def _for_compilers(environment: Path) -> dict[str, str]:
+    """Returns the variables for conda's packages, which have the headers of torch and CUDA in places of their own."""
+    if not (environment / "conda-meta").exists():
+        return {}
+    tops = [environment, *environment.glob("targets/*-linux")]
+    variables = {
+        "CPATH": ":".join([*(f"{top}/include" for top in tops), f"{environment}/include/torch/csrc/api/include"]),
+        "LIBRARY_PATH": ":".join(f"{top}/lib:{top}/lib/stubs" for top in tops),
+    }
+    if (environment / "bin/nvcc").exists():
+        # The container that builds sees no GPU, and each of nvcc's jobs takes gigabytes of memory.
+        variables |= {"CUDA_HOME": str(environment), "FORCE_CUDA": "1", "MAX_JOBS": "4"}
+    return variables
 
 
 def way_to_nvcc(cuda: str) -> str:

@@ -59,7 +59,7 @@ def resolve(
     except UvError as error:
         if not error.lacks_torch:
             raise
-    say("a package needs torch to tell its dependencies, so torch is fetched first")
+    say("a package needs torch to tell its dependencies, so they are resolved again with it")
     python = f"--python={conda}/bin/python" if conda else f"--python={sys.executable}"
     python = next((option for option in options if option.startswith("--python=")), python)
     with TemporaryDirectory() as scratch:

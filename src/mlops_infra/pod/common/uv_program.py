@@ -16,6 +16,7 @@ NO_TORCH = "torch<0"
 _TOO_NEW = re.compile(r"`([\w.-]+)` was filtered by `exclude-newer`")
 _FAILED_BUILD = re.compile(r"Failed to (download and )?build|build backend returned an error")
 _WANTS_TORCH = re.compile(rf"(?i)No module named .torch\b|{NO_TORCH}|(install|find|requires) (py)?torch(?![\w-])")
+_OF_COMPILER = re.compile(r"[\d)]: (fatal )?error: |nvcc fatal|ld: cannot find")
 _WITH_EDITABLES = "2023-01-01"
 """A day on which setuptools could install a project in place (PEP 660)."""
 
@@ -25,7 +26,10 @@ class UvError(RunError):
 
     def __init__(self, message: str) -> None:
         self.said = " ".join(message.split())
-        super().__init__(f"The dependencies cannot be installed.\n{message.strip()[-3000:]}", self._remedy())
+        # A long traceback follows what the compiler has said.
+        of_compiler = [line.strip()[-300:] for line in message.splitlines() if _OF_COMPILER.search(line)]
+        shown = "\n".join([message.strip()[-3000:], *of_compiler[:1]])
+        super().__init__(f"The dependencies cannot be installed.\n{shown}", self._remedy())
 
     @property
     def is_of_build(self) -> bool:

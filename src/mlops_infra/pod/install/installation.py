@@ -230,5 +230,5 @@ class Installation:
 def _gist(error: RunError) -> str:
     """Returns the line of uv's message that tells most: the build tool's last error, or else uv's first line."""
     lines = [line.strip() for line in error.problem.splitlines()[1:]]
-    errors = [line for line in lines if line.lower().startswith("error:") or "Error: " in line]
+    errors = [line for line in lines if re.search("(?i)error: |nvcc fatal|ld: cannot find", line)]
     return errors[-1] if errors else "".join(lines[:1])
