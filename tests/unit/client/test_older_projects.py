@@ -74,7 +74,7 @@ def test_a_wrong_day_is_refused(plan, given):
     ("files", "day", "advice"),
     [
         ({LIST: "torch==2.6.0\nflash_attn"}, "", "conda:cuda-nvcc=12.4"),
-        ({LIST: "torch==2.6.0+cu126\ndeepspeed"}, "", "conda:cuda-nvcc=12.6"),
+        ({LIST: "-i https://example.test/cu126\ntorch==2.6.0\ndeepspeed"}, "", "conda:cuda-nvcc=12.6"),
         ({LIST: "torch\ngit+https://example.test/a/detectron2.git"}, "2024-06-01", "conda:cuda-nvcc=12.1"),
         ({LIST: "torch<2\n-e ./ops", "ops/setup.py": "CUDAExtension()"}, "", "--image"),
     ],
