@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import zlib
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
@@ -70,16 +70,21 @@ def root_of(here: Path) -> Path:
     return here if top != here and git(here, "check-ignore", ".", may_fail=True) else top
 
 
-def read_tree(here: Path, *, with_outputs: bool = False, memory: Path | None = None) -> Tree:
+def read_tree(
+    here: Path, *, with_outputs: bool = False, memory: Path | None = None, secret: Collection[Path] = ()
+) -> Tree:
     """Lists the project around a folder. Raises InfraError if it is too large.
 
-    `memory` is a folder for what is known about large trees.
+    `memory` is a folder for what is known about large trees. The files in `secret` are left out whatever their names.
     """
     root = root_of(here := here.resolve())
     if root == Path.home().resolve() or root == root.parent:
         raise InfraError(f"All of {root} would be sent", remedy="Change to the project's folder, and run `git init`.")
     folder = PurePosixPath(here.relative_to(root).as_posix())
     names = dict(_listed(root))
+    for path in secret:
+        if path.is_relative_to(root):
+            names.pop(path.relative_to(root).as_posix(), None)
     # Results of earlier runs would be taken for the new run's checkpoints.
     skipped = [] if with_outputs else [f"{folder / 'outputs'}/"]
     skipped += (name.removesuffix("pyvenv.cfg") for name in names if name.endswith("/pyvenv.cfg"))
