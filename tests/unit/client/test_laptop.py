@@ -108,3 +108,9 @@ def test_a_file_of_settings_is_always_named(write, git, ignored_by, name):
 def test_a_template_and_a_virtual_environment_are_no_settings(write):
     tree = read_tree(write({".env/pyvenv.cfg": "", ".env.example": ""}))
     assert not list(notices_about(tree, ["python"], with_outputs=False))
+
+
+def test_a_tool_among_the_requirements_is_not_named(said, write):
+    write({"requirements.txt": "poetry==2.1\ndocker"})
+    (notice,) = said("poetry run a\ndocker run a", needs=Needs(source="requirements.txt"))
+    assert "calls docker" in notice

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from mlops_infra.client.project.poetry import poetry_lines
 from mlops_infra.client.project.sources import find_source
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.typed_command import understood
@@ -159,3 +160,33 @@ def test_an_environment_of_pixi_has_its_extras_and_its_part_of_the_lock():
     assert (needs.packages, needs.conda_pins) == (["a", "b"], ["c ==1 h1_0"])
     with pytest.raises(UsageError, match="no environment `cuda`"):
         source_of(files, ["pixi:cuda"])
+
+
+@pytest.mark.parametrize(
+    ("given", "line"),
+    [
+        ("^2.0.1+cu118", "a>=2.0.1,<3.0.0"),
+        ("2.0.1+cu118", "a==2.0.1+cu118"),
+        (">=1,", "a>=1"),
+        (">= 1 <3 != 2.5", "a>=1,<3,!=2.5"),
+    ],
+)
+def test_a_range_of_poetry_that_pip_would_refuse(given, line):
+    assert list(poetry_lines({"a": given}, ["a==2.0.1+cu118"])) == [line]
+
+
+@pytest.mark.parametrize("module", ["my_shop/__main__.py", "src/my_shop/__main__.py", "my_shop.py"])
+def test_the_project_is_not_offered_from_the_index(module):
+    files = {"README.md": "pip install my-shop", LIST: "a", module: ""}
+    assert source_of(files, command="python -m my_shop").passed_over == []
+
+
+@pytest.mark.parametrize("name", ["install.sh", "scripts/setup_env.sh", "Readme.md"])
+def test_other_instructions_are_named(name):
+    (notice,) = source_of({name: "pip install a==1", "train.py": "import a"}).passed_over
+    assert notice.startswith(name) and notice.endswith("--with a==1")
+
+
+def test_a_script_that_the_command_starts_installs_its_packages_itself():
+    files = {"install.sh": "pip install a", "all.sh": "bash install.sh"}
+    assert source_of(files, command="bash all.sh a").passed_over == []

@@ -44,6 +44,9 @@ def notices_about_tools(tree: Tree, recipe: Recipe) -> Iterator[str]:
     text = re.sub(r"(?m)^\s*#.*", "", "\n".join([" ".join(recipe.command), *scripts]))
     packages = [*recipe.needs.packages, *recipe.needs.conda] if recipe.needs else []
     installed = {re.split(r"[^\w-]", package.rpartition("::")[2])[0] for package in packages}
+    if recipe.needs and recipe.needs.source:
+        declared = lenient_text_of(tree, f"{recipe.needs.folder}/{recipe.needs.source}")
+        installed.update(re.findall(r"""(?m)(?:^|["'])(poetry|pdm|pipenv)(?![\w.-])""", declared))
     mounted = tuple(f"{folder}/" for folder in ("/shared", *recipe.data))
     has_packages = bool(packages or (recipe.needs and recipe.needs.source))
     remedies = set[str]()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
@@ -17,7 +17,6 @@ from mlops_infra.client.project import requirements, uv_project
 from mlops_infra.client.project.conda_files import conda_file_in, is_conda_file
 from mlops_infra.client.project.files import lenient_text_of, scripts_among, table_of, tool, upwards
 from mlops_infra.client.project.imports import imports_of
-from mlops_infra.client.project.own_package import readmes_in
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.providers import package_of
@@ -26,6 +25,8 @@ from mlops_infra.pod.common.text import some_of
 _LIST = re.compile(r"(requirements?|\breqs)[^/]*(/[^/]+)?\.(txt|in)$", re.IGNORECASE)
 _OF_CONDA = re.compile(r"(^|/)(env|conda)[^/]*(/[^/]+)?\.ya?ml$|^[^/]*\.ya?ml$")
 _DOCKERFILE = re.compile(r"(?i)(^|[/.])(docker|container)file[^/]*$")
+_README = re.compile(r"(?i)(^|/)(readme|install)(\.md|\.rst|\.txt)?$")
+_SETUP_SCRIPT = re.compile(r"(^|/)(install|setup)[\w-]*\.sh$")
 _FOR_DEVELOPERS = re.compile(r"(?i)(?<![a-z])(dev(elop(ment)?)?|test(s|ing)?|docs?|lint|quality|style|typing)(?![a-z])")
 _FOR_ANOTHER_SYSTEM = re.compile(r"(?i)(?<![a-z])(mac(os)?|osx|darwin|win(dows)?)(?![a-z])")
 _INSTALLATION = re.compile(r"(?m)\bpip3? +install +([^`\n]*)")
@@ -80,6 +81,10 @@ class OtherSources:
     def _as_typed(self, path: PurePosixPath | str) -> str:
         return shlex.quote(posixpath.relpath(path, self.tree.folder))
 
+    def _named(self, pattern: re.Pattern[str], folders: Collection[PurePosixPath]) -> list[PurePosixPath]:
+        paths = map(PurePosixPath, filter(pattern.search, self.tree.files))
+        return [path for path in paths if path.parent in folders]
+
     def _about_files(self) -> Iterator[str]:
         if self.needs.conda:
             return
@@ -106,7 +111,7 @@ class OtherSources:
                 yield PurePosixPath(name)
 
     def _lists_in_the_readme(self) -> Iterator[PurePosixPath]:
-        for readme in readmes_in(self.tree, self._folder):
+        for readme in self._named(_README, [self._folder]):
             for option, name in _arguments_of_pip(self.tree, readme):
                 if option in ("-r", "--requirement") and not _FOR_ANOTHER_SYSTEM.search(name):
                     lines = lenient_text_of(self.tree, self._folder / name).splitlines()
@@ -129,7 +134,7 @@ class OtherSources:
             return
         files = ("pyproject.toml", "setup.py", "setup.cfg")
         defined = "\n".join(lenient_text_of(self.tree, self._folder / name) for name in files)
-        for readme in readmes_in(self.tree, self._folder):
+        for readme in self._named(_README, [self._folder]):
             text = lenient_text_of(self.tree, readme)
             written = re.findall(r"""pip3? +install .*?(?<![\w./])\.["']?\[([\w, -]+)\]""", text)
             for options in re.findall(r"uv sync([^`\n]*)", text):
@@ -148,16 +153,18 @@ class OtherSources:
                 return
 
     def _about_instructions(self) -> Iterator[str]:
-        """Yields a notice for each Dockerfile or README whose `pip install` has packages that the run may miss."""
-        places = {folder / below for folder in self._searched for below in (".", "docker", ".devcontainer")}
-        named = map(PurePosixPath, filter(_DOCKERFILE.search, self.tree.files))
-        dockerfiles = [path for path in named if path.parent in places]
-        readmes = [readme for folder in self._searched for readme in readmes_in(self.tree, folder)]
+        """Yields a notice for each Dockerfile, README or script whose `pip install` has what the run may miss."""
+        places = {folder / below for folder in self._searched for below in (".", "docker", ".devcontainer", "scripts")}
+        dockerfiles = self._named(_DOCKERFILE, places)
+        readmes = self._named(_README, self._searched)
+        texts = [lenient_text_of(self.tree, script) for script in scripts_among(self.tree, self.words, ".sh")]
+        started = " ".join([*self.words, *texts])
+        scripts = [path for path in self._named(_SETUP_SCRIPT, places) if path.name not in started]
         mentioned: set[str] = set()
-        for path in (*dockerfiles[:_MOST_FILES], *readmes):
+        for path in (*dockerfiles[:_MOST_FILES], *scripts, *readmes):
             arguments = _arguments_of_pip(self.tree, path)
             lacking = self._lacking(word for before, word in arguments if not _TAKES_A_VALUE.fullmatch(before))
-            if self.has_packages or path in readmes:
+            if self.has_packages or path not in dockerfiles:
                 lacking = self._wanted(lacking)
             if lines := [line for name, line in lacking.items() if name not in mentioned]:
                 options = " ".join(f"--with {shlex.quote(line)}" for line in lines)
@@ -176,11 +183,16 @@ class OtherSources:
     def _wanted(self, packages: dict[str, str]) -> dict[str, str]:
         return {name: line for name, line in packages.items() if name in self._used}
 
+    def _is_own_module(self, name: str) -> bool:
+        files = (f"{name}.py", f"{name}/__main__.py", f"{name}/__init__.py")
+        paths = (folder / top / file for folder in self._searched for top in (".", "src") for file in files)
+        return any(str(path) in self.tree.files for path in paths)
+
     @cached_property
     def _used(self) -> set[str]:
         """The packages that the command names, as in `--env crafter`, or that its scripts import."""
         imports = imports_of(self.tree, scripts_among(self.tree, self.words, ".py"))
-        names = [word.rpartition("=")[2] for word in self.words]
+        names = [word.rpartition("=")[2] for word in self.words if not self._is_own_module(word)]
         names += map(package_of, imports.certain)
         if not self.has_packages:
             names += map(package_of, imports.possible)

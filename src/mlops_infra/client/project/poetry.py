@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -63,8 +64,11 @@ def _best_range(text: str, locked: str) -> str:
 
 def poetry_ranges(text: str) -> list[str]:
     """Returns the alternatives of a range in pip's notation, the lowest first. Raises ConfigError."""
+    # `poetry add` writes ^2.0.1+cu118, but pip takes such a build only in an exact version.
+    text = re.sub(r"([<>^~]=? *[\w.]+)\+[\w.]+", r"\1", text.strip(", "))
+    text = re.sub(r"(?<=[\w*]) +(?=[<>=!~^])", ",", text)
     with suppress(InvalidSpecifier):
-        SpecifierSet(text.strip())
+        SpecifierSet(text)
         return [text.replace(" ", "")]
     constraint = _parse(text)
     if constraint.is_any():
