@@ -92,6 +92,7 @@ def test_no_gpu_is_held_in_vain(notices, files, locked, report, problem, remedy)
         (JAX, "https://x/jaxlib-0.4-cuda120py3.conda\nhttps://x/cudnn-9.conda\n", L4),
         (JAX | NEW_TORCH, CUDA_13, L4),
         (JAX, "catboost==1\n", L4),
+        (JAX, "mediapipe==1\n", L4),
         (JAX | {"code/train.sh": "pip install 'jax[cuda12]'"}, "", L4),
         (tensorflow("12.5.1"), CUDNN, L4),
         (tensorflow("") | NEW_TORCH | {"code/a.py": "import tensorflow"}, "tensorflow-cpu==2\n", L4),

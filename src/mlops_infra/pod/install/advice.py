@@ -19,6 +19,8 @@ DISK_IS_FULL = b"No space left on device"
 _MOST_READ = 2**16
 _MANAGERS = ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv")
 _NOT_PACKAGES = ("sudo", "apt", "apt-get", "yum", "brew", "module", "srun", "sbatch", "docker")
+_NAMESPACES = ("google", "azure")
+"""Many packages have their modules below these."""
 _TRACEBACK = "Traceback (most recent call last)"
 _OF_A_CHILD = re.compile(r"ChildFailedError|CalledProcessError|ProcessExitedException")
 _NOT_FOUND = r": ([\w.+-]+): (?:command )?not found"
@@ -88,6 +90,8 @@ def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | N
     names = [name for pattern in _NOT_STARTED for name in re.findall(pattern, error)]
     # Scripts go on after a missing program, so it need not be the cause.
     names += [name for name in re.findall(_NOT_FOUND, error) if name in providers.PROGRAMS]
+    if "git: 'lfs' is not a git command" in error:
+        names.append("git-lfs")
     return _for_program(names[0], recipe) if names else None
 
 
@@ -153,7 +157,7 @@ def _for_library(name: str, suffix: str, recipe: Recipe) -> Advice:
 
 def _for_import(error: str, recipe: Recipe) -> Advice | None:
     if modules := re.findall(r"(?:Error|python[\d.]*): No module named '?(\w+(?:\.\w+)*)", error):
-        return _for_module(modules[-1], recipe)
+        return _for_module(_full_name(modules[-1], error), recipe)
     # Libraries name their optional packages in their own words.
     wanted = re.findall(
         r"(?s)(?:Import|ModuleNotFound)Error: .*?(?:pip install (?:-U |--upgrade )?|Missing optional dependency )"
@@ -171,12 +175,26 @@ def _for_import(error: str, recipe: Recipe) -> Advice | None:
     return None
 
 
+def _full_name(module: str, error: str) -> str:
+    """Returns the module that was to be imported. Python names only its first missing part, such as `google`."""
+    if module.partition(".")[0] not in _NAMESPACES:
+        return module
+    statements = re.findall(rf"(?:from|import) ({module}\b[\w.]*(?: import \w+)?)", error)
+    name = statements[-1].replace(" import ", ".") if statements else module
+    known = (other for other in (*providers.MODULES, "google.colab") if "." in other)
+    return next((other for other in known if f"{name}.".startswith(f"{other}.")), name)
+
+
 def _for_module(module: str, recipe: Recipe) -> Advice:
     top = module.partition(".")[0]
     package = providers.FROM_GIT.get(module) or providers.package_of(module)
     if module == "pkg_resources":
         return Advice("A package needs an earlier setuptools.", _adding("setuptools<70", recipe))
-    if recipe.image:
+    if module == "google.colab":
+        remedy = "It works only in Colab, so leave it out. Data comes with --data, and secrets with --secret."
+    elif top in ("win32api", "win32com", "win32con", "win32gui", "pythoncom"):
+        remedy = "It exists only on Windows, and a run is on Linux. Leave it out."
+    elif recipe.image:
         remedy = _adding(package, recipe)
     elif top in providers.REMOVED_MODULES:
         remedy = "Later versions of Python have dropped it. Add --python 3.11."
@@ -184,6 +202,8 @@ def _for_module(module: str, recipe: Recipe) -> Advice:
         remedy = "This version of Python lacks it on Linux. If another has it, choose that with --python."
     elif module in providers.MODULES or module in providers.FROM_GIT:
         remedy = _adding(package, recipe)
+    elif top in _NAMESPACES:
+        remedy = f"Each part of {top} has a package of its own. Look up its name, and add --with {top}-NAME."
     elif module != top and _folder_with(top):
         remedy = f"The project's {top} lacks it. Check whether it has to be built, or whether git ignores its file."
     elif module != top:

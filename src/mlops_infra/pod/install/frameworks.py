@@ -19,7 +19,7 @@ from mlops_infra.pod.install.cuda import OTHER_GPU, Gpu, cuda_of, gpus_in, torch
 _CUDA_LIBRARIES = r"(?m)^(nvidia-\S+-cu\d|cuda-toolkit)|/(cuda-version|cudatoolkit)-"
 _OTHER_USERS = (
     r"(?m)(^|/)(cupy|cudf|cuml|mxnet-cu|numba-cuda|pycuda|tensorrt|warp-lang|taichi|catboost|xgboost=="
-    r"|ctranslate2|llama-cpp-python|(onnxruntime|paddlepaddle|faiss)-gpu)"
+    r"|mediapipe|mitsuba|openmm|pyopencl|ctranslate2|llama-cpp-python|(onnxruntime|paddlepaddle|faiss)-gpu)"
 )
 """Packages that may compute on a GPU without any of the three."""
 _MODULES = {"torch": "torch", "JAX": "jax|flax|haiku|equinox|numpyro", "TensorFlow": "tensorflow|keras|tf_keras"}
