@@ -84,7 +84,8 @@ def test_text_reaches_the_terminal_only_through_ui_console(module: Path) -> None
     if name == "ui/console.py":
         return
     # Their output is the log of their pod.
-    if (name.startswith("addons/") and "/programs/" in name) or name == "pod/common/text.py":
+    in_pods = ("pod/common/text.py", "pod/install/mlflow_hook.py")
+    if (name.startswith("addons/") and "/programs/" in name) or name in in_pods:
         return
     shows = name.startswith(("ui/", "cli/"))
     calls = {
