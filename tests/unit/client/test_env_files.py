@@ -79,3 +79,11 @@ def test_an_endpoint_keeps_its_values_until_the_file_is_given_again(platform, cl
 
     assert served("A=1", WITH_FILE) == served("A=2", Options(memory="1G")) == {"A": "1"}
     assert served("A=2", WITH_FILE) == {"A": "2"}
+
+
+@pytest.mark.parametrize("given", ["env.prod", "link"])
+def test_the_file_is_not_sent_whatever_its_name(client, write, given):
+    root = write({"env.prod": "A=s3cr3t", "a.py": ""})
+    (root / "link").symlink_to("env.prod")
+    submission = client.prepare_run(["true"], replace(WITH_FILE, env_files=[given]), again="", resume="")
+    assert "env.prod" not in submission.code.files

@@ -182,7 +182,7 @@ class Submission:
     ) -> Submission:
         """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
         is_release, typed = recipe.kind == "release", recipe.command
-        tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees")
+        tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees", secret=env_files.paths)
         command = understood(typed, tree, has_own_image=bool(recipe.image))
         recipe = replace(
             recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say)
