@@ -1,11 +1,18 @@
 """The service of `ml.folders` with real mounts, as root in a mount namespace of its own. kubectl is a stand-in."""
 
+import ast
+import errno
+import json
 import os
 import subprocess
+import sys
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from mlops_infra.addons.folders import host, report
+from mlops_infra.addons.folders.programs import watch
 
 pytestmark = pytest.mark.tools
 
@@ -40,11 +47,13 @@ def node(make, tmp_path, monkeypatch):
     nas = {"name": "sets", "nfs": "nas.invalid:/sets"}
     for name, folder in {"service": sets, "with-nas": nas, "renamed": sets | {"name": "sets-2"}}.items():
         cluster = make(ml={"folders": [folder]}, storage={"path": f"{tmp_path}/volumes"})
-        programs[name] = host.watch_script(cluster, cluster.pod_nodes[0].name)
+        settings = host.watch_settings(cluster, cluster.pod_nodes[0].name) | {"fstab": f"{tmp_path}/fstab"}
+        (tmp_path / f"{name}.json").write_text(json.dumps(settings))
+        programs[name] = f'#!/bin/sh\nexec {sys.executable} -IS {watch.__file__} "$TOP/{name}.json" "$@"\n'
     for name, text in programs.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TOP": str(tmp_path), "LIBMOUNT_FSTAB": f"{tmp_path}/fstab"}
+    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TOP": str(tmp_path)}
 
     def run(script):
         subprocess.run(["unshare", "--mount", "sh", "-exc", PRELUDE + script], cwd=tmp_path, env=env, check=True)
@@ -111,6 +120,29 @@ def test_storage_that_hangs_is_withdrawn(node):
         exec 8>"$(ls run/state/*.lock)"; flock 8; is silent; refused test -e $offered
         flock -u 8; is ok; cat $offered/file
     """)
+
+
+def test_a_mount_that_never_returns_is_given_up(node):
+    node("""
+        printf '#!/bin/sh\nexec sleep 600' >mount; chmod +x mount; mv with-nas service
+        sed -i 's/"seconds": 20/"seconds": 2/' with-nas.json; is silent; grep sets=silent labelled
+    """)
+
+
+def test_a_record_that_cannot_be_read_is_not_taken_for_an_empty_one(node):
+    node("""
+        mkdir -p disk/sets; touch disk/sets/stray; disk disk/sets; is ok; umount disk/sets
+        record=$(ls records/*); rm $record; mkdir $record; is 'silent .*records'; refused test -e $offered
+    """)
+
+
+def test_a_stale_mount_is_not_taken_for_a_removed_one():
+    with pytest.raises(OSError, match="stale"):
+        watch.is_visible(Mock(stat=Mock(side_effect=OSError(errno.ESTALE, "stale"))))
+
+
+def test_the_python_of_the_oldest_distribution_can_parse_it():
+    ast.parse(Path(watch.__file__).read_text(), feature_version=(3, 10))
 
 
 def test_up_explains_a_fault(make, tmp_path, monkeypatch):

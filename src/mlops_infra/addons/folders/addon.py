@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator
 
-from mlops_infra.addons.folders.host import hosts_phase, ready_phase
+from mlops_infra.addons.folders.host import hosts_phase, packages_on, ready_phase
 from mlops_infra.addons.folders.report import RUN, folders_on, teams_of
 from mlops_infra.core import API, Phase, Resource, StepId
 from mlops_infra.model.cluster import Cluster
@@ -13,7 +13,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.capabilities import IsMonitored, OnHost, RunsOnHosts
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, config_map
-from mlops_infra.phases.addon.team_volumes import GROUP_ANNOTATION, MEMBER, NFS_CLIENT, free_released_volumes
+from mlops_infra.phases.addon.team_volumes import GROUP_ANNOTATION, MEMBER, free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.pod.common.folders import CLAIM_PREFIX, FOLDERS_MAP, LABEL_PREFIX, WORKS
 from mlops_infra.resources import ApiObjects
@@ -37,9 +37,7 @@ class DataFolders(RunsOnHosts, IsMonitored):
         return (ApiObjects("data folders", objects, inventory=self.name, before=before, parting="the files stay"),)
 
     def on_host(self, cluster: Cluster, host: Host) -> OnHost:
-        if any(folder.nfs for folder in folders_on(cluster, host.name)):
-            return OnHost(packages=(NFS_CLIENT,))
-        return OnHost()
+        return OnHost(packages=packages_on(cluster, host.name))
 
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         return hosts_phase, ready_phase

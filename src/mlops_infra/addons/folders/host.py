@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.folders import report
 from mlops_infra.addons.folders.report import STATUS, UNIT, folders_on
@@ -18,11 +20,15 @@ from mlops_infra.pod.common.folders import LABEL_PREFIX
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["hosts_phase", "ready_phase", "wait_script", "watch_script"]
+if TYPE_CHECKING:
+    from mlops_infra.addons.folders.programs.watch import Settings
+
+__all__ = ["hosts_phase", "packages_on", "ready_phase", "wait_script", "watch_settings"]
 
 _HOSTS = "folders-hosts"
 _READY = f"folders{READY}"
 _SCRIPT = "/usr/local/lib/mlops-infra/mlops-infra-folders"
+_SETTINGS = "/etc/mlops-infra/folders.json"
 _SERVICE = f"""\
 # Written by mlops-infra.
 [Unit]
@@ -31,8 +37,8 @@ Wants=network-online.target
 After=network-online.target
 
 [Service]
-ExecStart={_SCRIPT} watch
-ExecStopPost={_SCRIPT} stop
+ExecStart=/usr/bin/python3 -IS {_SCRIPT} {_SETTINGS} watch
+ExecStopPost=/usr/bin/python3 -IS {_SCRIPT} {_SETTINGS} stop
 TimeoutStopSec=30
 Restart=always
 RestartSec=5
@@ -60,22 +66,38 @@ def ready_phase(cluster: Cluster, _: PhaseContext) -> Phase:
     return Phase(_READY, "Data folders ready", tuple(steps), FailurePolicy(1.0))
 
 
-def watch_script(cluster: Cluster, node: str) -> str:
+def packages_on(cluster: Cluster, node: str) -> tuple[str, ...]:
     folders = folders_on(cluster, node)
-    return render(
-        "folders/watch.sh.j2",
-        run=report.RUN,
-        records=report.RECORDS,
-        metrics=f"{TEXTFILES}/folders.prom",
-        node=node,
-        prefix=LABEL_PREFIX,
-        member=MEMBER,
-        stamp=report.stamp(cluster, node),
-        platform_paths=PLATFORM_PATHS,
-        volumes=cluster.storage.path,
-        folders={report.source_id(folder): (folder.source, folder.group or MEMBER) for folder in folders},
-        links=[f"{team}/{report.source_id(folder)}" for folder in folders for team in report.teams_of(cluster, folder)],
-    )
+    if not folders:
+        return ()
+    if any(folder.nfs for folder in folders):
+        return "python3", NFS_CLIENT
+    return ("python3",)
+
+
+def watch_settings(cluster: Cluster, node: str) -> Settings:
+    return {
+        "run": report.RUN,
+        "records": report.RECORDS,
+        "metrics": f"{TEXTFILES}/folders.prom",
+        "fstab": "/etc/fstab",
+        "node": node,
+        "label_prefix": LABEL_PREFIX,
+        "member": MEMBER,
+        "stamp": report.stamp(cluster, node),
+        "seconds": 20,
+        "platform_paths": list(PLATFORM_PATHS),
+        "volumes": cluster.storage.path,
+        "folders": {
+            report.source_id(folder): {
+                "name": folder.name,
+                "source": folder.source,
+                "group": folder.group or MEMBER,
+                "teams": list(report.teams_of(cluster, folder)),
+            }
+            for folder in folders_on(cluster, node)
+        },
+    }
 
 
 def wait_script(cluster: Cluster, node: str) -> str:
@@ -93,11 +115,11 @@ def _nodes(cluster: Cluster) -> list[str]:
 
 
 def _service(cluster: Cluster, node: str) -> Iterator[Resource]:
-    if any(folder.nfs for folder in folders_on(cluster, node)):
-        yield Packages("nfs for folders", {NFS_CLIENT: None})
+    yield Packages("folders", dict.fromkeys(packages_on(cluster, node)))
     if cluster.has_monitoring:
         yield Directory(TEXTFILES, mode=0o755)
-    yield File(_SCRIPT, watch_script(cluster, node), mode=0o755)
+    yield File(_SETTINGS, json.dumps(watch_settings(cluster, node), indent=2) + "\n")
+    yield File(_SCRIPT, (Path(__file__).parent / "programs/watch.py").read_text("utf-8"))
     yield File(f"/etc/systemd/system/{UNIT}", _SERVICE, notifies=(daemon_reload(), restart_unit(UNIT)))
     yield UnitState(UNIT, enabled=True, active=True)
 

@@ -42,7 +42,7 @@ def stamp(cluster: Cluster, node: str) -> str:
 
 
 def faults(folder: Folder, node: str) -> dict[str, Fault]:
-    """By the states that watch.sh reports."""
+    """By the states that programs/watch.py reports."""
     there = f"mlops-infra hosts exec --limit {node} --"
     correct = "correct the folder in cluster.yaml, then: mlops-infra up --only folders"
     reader = f"the user {MEMBER} with the group {folder.group or MEMBER}"
