@@ -37,7 +37,7 @@ def create_pod(lab, team, script, **claim):
     container = {
         "name": "main",
         "image": "docker.io/library/python:3.13-slim",
-        "command": ["sh", "-c", script],
+        "command": ["python3", "-c", script],  # The lab builds this image without a shell.
         "volumeMounts": [
             {"name": "sets", "mountPath": "/data"},
             {"name": "sets", "mountPath": "/train", "subPath": "train"},

@@ -18,7 +18,8 @@ def test_reset_changes_nothing_in_a_folder_that_is_in_use(lab):
     node = max(lab.nodes())
     before = add_folder(lab, node, "apps")
     lab(*UP)
-    assert "created" in create_pod(lab, "apps", "cd /train && sleep 1d", readOnly=True)
+    stay = "import os, time; os.chdir('/train'); time.sleep(86400)"
+    assert "created" in create_pod(lab, "apps", stay, readOnly=True)
     lab.kubectl("-n apps wait pod/reader --for=condition=Ready --timeout=180s")
     assert "/volume-subpaths/mlops-folder-" in lab.on(node, "cat /proc/mounts")
     lab.json("reset", "--yes", "--no-backup", "--allow-volume-loss", "--allow-result-loss", timeout=1200)

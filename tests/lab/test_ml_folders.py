@@ -21,6 +21,13 @@ pytestmark = [
 
 NODE = "worker-3"
 WRITE = "touch /data/new /data/inner/new /train/new 2>&1 | grep -c Read-only"
+WRITE_IN_PYTHON = """
+for folder in ("/data", "/data/inner", "/train"):
+    try:
+        open(f"{folder}/new", "w")
+    except OSError as error:
+        print(error.strerror)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -74,10 +81,10 @@ def test_a_missing_part_fails_the_run_and_frees_its_room(ada):
 
 
 def test_a_pod_of_a_member_cannot_write_even_as_root(lab):
-    assert "add `readOnly: true`" in create_pod(lab, "small", "true")
-    assert "created" in create_pod(lab, "small", WRITE, readOnly=True)
+    assert "add `readOnly: true`" in create_pod(lab, "small", "pass")
+    assert "created" in create_pod(lab, "small", WRITE_IN_PYTHON, readOnly=True)
     lab.kubectl("-n small wait pod/reader --for=jsonpath={.status.phase}=Succeeded --timeout=120s")
-    assert lab.kubectl("-n small logs reader") == "3\n"
+    assert lab.kubectl("-n small logs reader") == "Read-only file system\n" * 3
 
 
 def test_an_endpoint_reads_it(ada):
