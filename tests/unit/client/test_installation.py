@@ -177,3 +177,8 @@ def test_condas_open_ranges_end_at_the_day(monkeypatch, tmp_path):
     monkeypatch.setattr(Micromamba, "_run", answer)
     Micromamba(tmp_path).resolve(Needs(conda=["a>=1", "b=2"], as_of="2023-01-01"), "", print)
     assert asked[-1] == ["a>=1", "b=2", "a<=1", "mkl<=1"]
+
+
+def test_the_number_of_a_ci_job_makes_no_new_environment():
+    given = {"BUILD_NUMBER": "17", "FILE_EXT": "png", "DS_BUILD_OPS": "1"}
+    assert settings_of_builds("torch==2.8.0\n", given, str) == {"DS_BUILD_OPS": "1"}

@@ -86,3 +86,9 @@ def test_the_way_to_nvcc_is_named(plan, files, day, advice):
 
 def test_a_wheel_needs_no_nvcc(plan):
     assert not plan({LIST: "flash-attn @ https://example.test/flash_attn-2-py3-none-any.whl"})[1]
+
+
+def test_the_lock_of_pixi_counts_as_one(plan):
+    lock = "environments: {default: {packages: {linux-64: [{conda: /c-1-h1_0.conda}, {pypi: /a-1.tar.gz}]}}}"
+    files = {"pixi.toml": '[dependencies]\nc = "*"\n[pypi-dependencies]\na = "*"', "pixi.lock": lock}
+    assert "no lock file" not in plan(files, OLD)[1]

@@ -63,6 +63,8 @@ def offer_day(tree: Tree, source: Source, say: Callable[[str], None]) -> str:
 
 
 def _is_frozen(source: Source) -> bool:
+    if source.needs.conda_pins and source.needs.preferred:
+        return True  # Both are from pixi.lock.
     exact = ["==" in str(requirement.specifier) for requirement in parsed(source.lines or source.needs.packages)]
     return all(exact) and (len(exact) >= _FROZEN or bool(source.needs.conda_pins))
 

@@ -22,7 +22,9 @@ from mlops_infra.pod.install import conda
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
-_OF_BUILDS = re.compile(r"ARCH_LIST|BUILD|CMAKE|NVCC|(FORCE|WITH|USE|NO)_(CUDA|CPU|OPS)|_EXT$|^(CC|CXX|[A-Z]+FLAGS)$")
+_OF_BUILDS = re.compile(r"ARCH_LIST|CMAKE|NVCC|(FORCE|WITH|USE|NO)_(CUDA|CPU|OPS)|^(CC|CXX|[A-Z]+FLAGS)$")
+_SWITCH = re.compile(r"(\w*BUILD\w*|\w+_EXT)=(?i:[01]|true|false|on|off|yes|no|debug|release|cuda|cpu)")
+"""Such as DS_BUILD_OPS=1. The BUILD_NUMBER of a CI job must not give each run an environment of its own."""
 _USUAL_GPUS = "7.5;8.0;8.6+PTX"
 _NOT_COMPILED = (".py", ".pyc", ".ipynb", ".md", ".yaml", ".yml", ".json", ".sh", ".csv")
 _PART_OF_BUILD = re.compile(rb"setuptools|cpp_extension|build_wheel|#include")
@@ -32,7 +34,8 @@ def settings_of_builds(packages: str, given: Mapping[str, str], driver: Callable
     """Returns the variables that decide what is compiled. `given` are the run's, and `driver` asks nvidia-smi."""
     if not _has_torch(packages):
         return {}
-    settings = {name: given[name] for name in sorted(given) if _OF_BUILDS.search(name)}
+    names = [name for name, value in given.items() if _OF_BUILDS.search(name) or _SWITCH.fullmatch(f"{name}={value}")]
+    settings = {name: given[name] for name in sorted(names)}
     if re.search("/(cuda-nvcc|cudatoolkit-dev)-", packages):
         capabilities = sorted(set(re.findall(r", *(\d\d?\.\d)\b", driver())))
         settings.setdefault("TORCH_CUDA_ARCH_LIST", ";".join(capabilities) or _USUAL_GPUS)
