@@ -122,6 +122,14 @@ def test_an_old_gpu_gets_neither_cuda_13_nor_the_advice_to_update_its_driver():
     assert "torch<2.11" in raised.value.remedy and "driver" not in raised.value.remedy
 
 
+def test_the_check_can_be_turned_off(write):
+    library = write(JAX)
+    with pytest.raises(RunError) as raised:
+        frameworks.check_frameworks(library, "", L4, Recipe(command=["true"]), pytest.fail)
+    assert "--env MLOPS_CHECK_GPUS=0" in raised.value.remedy
+    frameworks.check_frameworks(library, "", L4, Recipe(command=["true"], env={"MLOPS_CHECK_GPUS": "0"}), pytest.fail)
+
+
 def test_a_driver_that_cannot_tell_the_capability_is_still_known(write):
     folder = write({"nvidia-smi": "#!/bin/sh\ncase $1 in *_cap*) echo invalid; exit 2;; esac; echo '470.1, K80'"})
     (folder / "nvidia-smi").chmod(0o755)

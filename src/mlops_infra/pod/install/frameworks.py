@@ -40,6 +40,8 @@ def check_frameworks(library: Path, locked: str, report: str, recipe: Recipe, sa
 
     `report` is what nvidia-smi has said, if anything.
     """
+    if recipe.env.get("MLOPS_CHECK_GPUS") == "0":
+        return
     gpus = gpus_in(report)
     found = (_torch(library, gpus), _jax(library, locked, gpus), _tensorflow(library, locked))
     builds = [build for build in found if build]
@@ -51,7 +53,8 @@ def check_frameworks(library: Path, locked: str, report: str, recipe: Recipe, sa
     if not (_has_other_user(builds, locked) or _may_bring_cuda(recipe)):
         named = imported or unfit
         remedies = " ".join(build.remedy for build in named)
-        raise RunError(" ".join(build.problem for build in named), f"{remedies} To use the CPU, leave out --gpus.")
+        remedies += " To use the CPU, leave out --gpus. If another package uses the GPUs, add --env MLOPS_CHECK_GPUS=0."
+        raise RunError(" ".join(build.problem for build in named), remedies)
     for build in unfit:
         if build.name == "TensorFlow" and "tensorflow-cpu==" in locked:
             continue  # Projects choose it to load their data.
