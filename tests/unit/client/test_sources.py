@@ -120,6 +120,8 @@ def test_a_setup_that_may_bring_modules_counts_as_declared(argument):
     ("files", "end"),
     [
         ({"Pipfile": "", "Pipfile.lock": ""}, "(cd .. && pipenv requirements >requirements.txt)"),
+        ({"app/pylock.toml": ""}, "uv pip freeze >requirements.txt"),
+        ({"app/conda-lock.yml": "version: 1"}, "--filename-template environment"),
         ({"docker/Dockerfile": DOCKERFILE}, "add --with a==1 --with 'maze>=2'"),
         ({"Dockerfile": DOCKERFILE, LIST: "b"}, "add --with 'maze>=2'"),
         ({"README.md": "Run `pip install a==1 ruff`.", "app/train.py": "import a"}, "add --with a==1"),

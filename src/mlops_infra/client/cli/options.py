@@ -32,7 +32,7 @@ WITH = typer.Option(
     [],
     "--with",
     metavar="PACKAGE",
-    help="Install this too: a package, conda:PACKAGE, .[EXTRA], or a file of them (repeatable).",
+    help="Install this too: a package, conda:PACKAGE, .[EXTRA], pixi:ENVIRONMENT, or a file of packages (repeatable).",
 )
 PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
 AS_OF = typer.Option(

@@ -33,6 +33,12 @@ _INSTALLATION = re.compile(r"(?m)\bpip3? +install +([^`\n]*)")
 _TAKES_A_VALUE = re.compile(r"-[rcifptC]|--(.*-(url|host|binary|strategy)|requirement|constraint|find-links|timeout)")
 _INSTALLERS = {"pip", "setuptools", "wheel", "uv", "poetry", "pipenv", "pdm", "python"}
 _MOST_FILES = 3
+_EXPORTS = {
+    "Pipfile": "pipenv requirements >requirements.txt",
+    "pylock.toml": "uv pip install -r pylock.toml && uv pip freeze >requirements.txt",
+    "conda-lock.yml": "conda-lock render --kind env --platform linux-64 --filename-template environment",
+}
+"""The commands that convert the formats which are not read."""
 
 
 def beside_scripts(tree: Tree, words: Sequence[str]) -> list[PurePosixPath]:
@@ -55,7 +61,7 @@ class OtherSources:
     """Whether the file in use names any. Then only what the command is likely to miss is named."""
 
     def notices(self) -> list[str]:
-        return [*self._about_files(), *self._about_pipfile(), *self._about_extras(), *self._about_instructions()]
+        return [*self._about_files(), *self._about_other_formats(), *self._about_extras(), *self._about_instructions()]
 
     @cached_property
     def _folder(self) -> PurePosixPath:
@@ -118,16 +124,17 @@ class OtherSources:
                     if self._wanted(self._lacking(line.partition("#")[0] for line in lines)):
                         yield self._folder / name
 
-    def _about_pipfile(self) -> Iterator[str]:
-        files = [folder / "Pipfile" for folder in self._searched if str(folder / "Pipfile") in self.tree.files]
-        if self.has_packages or not files:
+    def _about_other_formats(self) -> Iterator[str]:
+        paths = (folder / name for folder in self._searched for name in _EXPORTS)
+        file = next((path for path in paths if str(path) in self.tree.files), None)
+        if self.has_packages or file is None:
             return
-        command = "pipenv requirements >requirements.txt"
-        if f"{files[0]}.lock" not in self.tree.files:
+        command = _EXPORTS[file.name]
+        if file.name == "Pipfile" and f"{file}.lock" not in self.tree.files:
             command = f"pipenv lock && {command}"
-        if str(files[0].parent) != self.tree.folder:
-            command = f"(cd {self._as_typed(files[0].parent)} && {command})"
-        yield f"{self._as_typed(files[0])} is not read. To use it: {command}"
+        if str(file.parent) != self.tree.folder:
+            command = f"(cd {self._as_typed(file.parent)} && {command})"
+        yield f"{self._as_typed(file)} is not read. To use it: {command}"
 
     def _about_extras(self) -> Iterator[str]:
         if any(map(uv_project.is_choice, self.more)) or any(".[" in line for line in self.needs.packages):
