@@ -20,13 +20,14 @@ from mlops_infra.client.project.env_files import EnvFiles, read_env_files
 from mlops_infra.client.runs import runs, schedules
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.inside import next_child_id
+from mlops_infra.client.runs.prepare import check_request, submission_of_run, submission_of_tree
 from mlops_infra.client.runs.pull import Pulled, pull
 from mlops_infra.client.runs.remove import Removal, Removed, check_not_removed, give_up, waiting_files
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import after_stop, final_state
 from mlops_infra.client.runs.saved_files import Listing, list_files
 from mlops_infra.client.runs.schedules import Schedule
-from mlops_infra.client.runs.submit import Submission, check_request, trials_of
+from mlops_infra.client.runs.submit import Submission, trials_of
 from mlops_infra.client.runs.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
 from mlops_infra.client.runs.timetable import summer_time_warning, timetable_of
 from mlops_infra.client.serving import endpoints
@@ -357,7 +358,7 @@ class Client:
                 f"{earlier.id} is a sweep", remedy=f"To repeat what has failed: mlops run --again {resume}"
             )
         if earlier and not command:
-            submission = Submission.again(self.session, earlier, options, self._say)
+            submission = submission_of_run(self.session, earlier, options, self._say)
             env_files = read_env_files(options, self._folder, self._say)
             submission.kept_secrets = env_files.secrets_for_repeating(submission.recipe.secrets, self._say)
         else:
@@ -433,7 +434,7 @@ class Client:
 
     def _of_project(self, command: Sequence[str], options: Options, env_files: EnvFiles) -> Submission:
         recipe = options.recipe("run", command)
-        submission = Submission.of_tree(
+        submission = submission_of_tree(
             self.session, recipe, options.packages, self._folder, self._say, as_of=options.as_of, env_files=env_files
         )
         if options.with_mlops:

@@ -3,37 +3,22 @@
 from __future__ import annotations
 
 import os
-import posixpath
 import re
 import secrets
-import shlex
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from pathlib import Path
 
 from mlops_infra.client.base.folders import nodes_with, refuse_unusable_folders
 from mlops_infra.client.base.gpu_types import choose_gpus, gpu_types
 from mlops_infra.client.base.gpus import refuse_without_queue, used_on_nodes
-from mlops_infra.client.base.login import home, outer_run
 from mlops_infra.client.base.room import Taken, platform_requests, refuse_without_room, with_companions
-from mlops_infra.client.base.run_options import Options
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
-from mlops_infra.client.project.as_of import COMMIT
 from mlops_infra.client.project.code import Code
-from mlops_infra.client.project.env_files import NO_ENV_FILES, EnvFiles
-from mlops_infra.client.project.experiment import own_experiment
-from mlops_infra.client.project.files import scripts_among
-from mlops_infra.client.project.laptop import notices_about_laptop
-from mlops_infra.client.project.plan import name_missing_imports, plan_environment
-from mlops_infra.client.project.tree import Tree, read_tree
-from mlops_infra.client.project.typed_command import for_gpus, understood
-from mlops_infra.client.project.unsent import notices_about
-from mlops_infra.client.project.wheels import PYPI, Index
-from mlops_infra.client.runs.inside import ClientArchive, calls_mlops, works_with
+from mlops_infra.client.runs.inside import ClientArchive, works_with
 from mlops_infra.client.runs.remove import check_not_removed, refuse_old_platform
 from mlops_infra.client.runs.resuming import starting_point, wait_for_last_files, with_limit_tag, without_default_limit
 from mlops_infra.client.runs.run_logins import expiry_warning, login_for
@@ -49,22 +34,20 @@ from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
 from mlops_infra.pod.common.contract import (
     NO_SAVE_LIMIT,
-    PYTHON_LOCK,
     Gpus,
     Identity,
     Inside,
-    Needs,
     NewerFormatError,
     Order,
     Recipe,
     Rollout,
 )
 from mlops_infra.pod.common.folders import folder_names, is_folder
-from mlops_infra.pod.common.job import PARENT, PARENT_TAG, SCHEDULE_TAG, RunError
+from mlops_infra.pod.common.job import PARENT_TAG, SCHEDULE_TAG, RunError
 from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs import objects
-from mlops_infra.pod.jobs.children import locks_of, record, recorded, without_origin
+from mlops_infra.pod.jobs.children import record, recorded
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.jobs.schedule import cron_job
 from mlops_infra.pod.jobs.trials import Trial, read_trials, with_values
@@ -82,25 +65,6 @@ _OLDER_PLATFORM = (
 )
 
 
-def check_request(command: Sequence[str], options: Options, folder: Path, *, again: str, resume: str) -> None:
-    """Raises UsageError unless these arguments of `mlops run` go together."""
-    is_changed = options.changes_environment or options.experiment
-    if again and resume:
-        raise UsageError("--again cannot be combined with --resume", remedy=f"To resume: mlops run --resume {resume}")
-    if again and (command or is_changed):
-        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority."
-        raise UsageError("--again cannot be combined with a new command, environment or experiment", remedy=remedy)
-    if resume and is_changed and not command:
-        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority, or give the command too."
-        raise UsageError("--resume without a command cannot change the environment or experiment", remedy=remedy)
-    if command and command[0].endswith(".py") and "/" not in command[0] and (folder / command[0]).is_file():
-        raise UsageError(
-            f"{command[0]} is not a command", remedy=f"Put `python` before it: python {shlex.join(command)}"
-        )
-    if not (again or resume or command):
-        raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
-
-
 def recipe_of(session: Session, run: Run) -> Recipe:
     try:
         return without_default_limit(Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json")))
@@ -112,42 +76,6 @@ def trials_of(session: Session, run: Run) -> list[Trial]:
     if not (sweep := recipe_of(session, run).sweep):
         raise UsageError(f"{run.id} is not a sweep")
     return read_trials(session.tracking, run.id, sweep.values)
-
-
-def _index_of(session: Session, recipe: Recipe, env_files: EnvFiles) -> Index:
-    """Returns the package index that the pod will use."""
-    name = "UV_DEFAULT_INDEX"
-    own = {**os.environ, **env_files.secrets}.get(name) if name in recipe.secrets else recipe.env.get(name)
-    return Index(own or session.settings.variables.get(name, PYPI), home() / "wheels")
-
-
-def _with_experiment(recipe: Recipe, tree: Tree, words: Sequence[str], usual: str) -> Recipe:
-    """Returns the recipe with its experiment, and with whether the program's own MLflow run can continue ours."""
-    in_code = own_experiment(tree, words) if recipe.kind == "run" else None
-    experiment = recipe.experiment or in_code or recipe.env.get("MLFLOW_EXPERIMENT_NAME") or usual
-    # If the code does not show its choice, a user who names an experiment is taken to know it.
-    is_vouched_for = in_code is None and recipe.kind == "run" and bool(recipe.experiment)
-    is_continued = is_vouched_for or in_code in ("", experiment)
-    return replace(recipe, experiment=experiment, is_continued=is_continued)
-
-
-def _source_tags(tree: Tree, words: Sequence[str]) -> dict[str, str]:
-    """Returns the tags for MLflow's column Source. MLflow sets them only in a run that the program creates itself."""
-    if "-m" in words:
-        words = words[: words.index("-m")]  # A file among a module's arguments may be only its configuration.
-    if scripts := scripts_among(tree, words, ".py", ".sh", ".ipynb"):
-        return {"mlflow.source.name": scripts[0], "mlflow.source.type": "LOCAL"}
-    return {}
-
-
-def _resolve_alike(first: Recipe, second: Recipe) -> bool:
-    """Whether the versions of one recipe's packages fit the other. conda chooses other builds for GPUs."""
-
-    def deciding(recipe: Recipe) -> object:
-        needs = replace(recipe.needs or Needs(), paths=[], links=[], creates_venv=False)
-        return needs, recipe.python, recipe.image, bool(needs.conda and recipe.gpus)
-
-    return deciding(first) == deciding(second)
 
 
 @dataclass
@@ -167,87 +95,6 @@ class Submission:
     """Whether the command, or a script that it names, shows that it does."""
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
-
-    @classmethod
-    def of_tree(
-        cls,
-        session: Session,
-        recipe: Recipe,
-        packages: Sequence[str],
-        folder: Path,
-        say: Callable[[str], None],
-        *,
-        as_of: str = "",
-        env_files: EnvFiles = NO_ENV_FILES,
-    ) -> Submission:
-        """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
-        is_release, typed = recipe.kind == "release", recipe.command
-        tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees", secret=env_files.paths)
-        command = understood(typed, tree, has_own_image=bool(recipe.image))
-        recipe = replace(
-            recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say)
-        )
-        for notice in notices_about(tree, command.words, with_outputs=is_release, passed=env_files.paths):
-            say(notice)
-        if outer := outer_run():
-            around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
-            if around.needs and as_of in ("", COMMIT):  # The project has come without its history.
-                as_of = around.needs.as_of or as_of
-        if not recipe.image:
-            packages = [*packages, *command.packages]
-            index = _index_of(session, recipe, env_files)
-            plan = plan_environment(
-                tree, command.words, packages, python=recipe.python, index=index, say=say, as_of=as_of
-            )
-            recipe = replace(recipe, tags=recipe.tags | plan.tags)
-            if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
-                name_missing_imports(tree, command.words, plan, say)
-            recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
-        for notice in notices_about_laptop(tree, recipe, env_files):
-            say(notice)
-        usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
-        if outer:
-            usual_experiment = around.experiment
-            origin = origin or {key: value for key, value in around.tags.items() if ".git." in key}
-            if recipe.needs:
-                locks = locks_of(session.tracking, outer.artifacts)
-                if not _resolve_alike(recipe, around):
-                    say("it has other packages than the outer run, and keeps that one's versions only where they fit")
-                    pins = re.findall(r"(?m)^\S+==\S+", locks.get(PYTHON_LOCK, b"").decode())
-                    recipe, locks = replace(recipe, needs=replace(recipe.needs, preferred=pins)), {}
-        recipe = replace(
-            _with_experiment(recipe, tree, command.words, usual_experiment),
-            folder=tree.folder,
-            saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
-            ignored=tree.ignore_files(),
-            tags={"mlops.command": shlex.join(typed), **_source_tags(tree, command.words), **origin, **recipe.tags},
-        )
-        return cls(
-            session, recipe, Code(tree), locks, say, env_files.secrets, calls_mlops=calls_mlops(tree, command.words)
-        )
-
-    @classmethod
-    def again(cls, session: Session, run: Run, options: Options, say: Callable[[str], None]) -> Submission:
-        """Prepares a run with the code, the packages and the command of an earlier one.
-
-        Of a sweep it prepares another, with those runs that have not finished.
-        """
-        recipe = recipe_of(session, run)
-        if recipe.kind not in ("run", "sweep"):
-            raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
-        if recipe.sweep:
-            if not all(each.has_ended for each in (run, *map(run_of, session.items("jobs", f"{PARENT}={run.id}")))):
-                raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it, or stop it: mlops stop {run.id}")
-            trials = read_trials(session.tracking, run.id, recipe.sweep.values)
-            if not (left := [trial.values for trial in trials if trial.state != "finished"]):
-                raise InfraError(
-                    f"All runs of {run.id} have finished", remedy="--again also takes the id of one of them."
-                )
-            say(f"repeating {len(left)} of its {len(trials)} runs, with the code that they had")
-            recipe = replace(recipe, sweep=replace(recipe.sweep, values=left))
-        repeated = replace(recipe, **options.limits(), tags=without_origin(recipe.tags) | {"mlops.repeats": run.id})
-        locks = locks_of(session.tracking, run.artifacts)
-        return cls(session, replace(repeated, name=options.name or recipe.name), locks=locks, say=say)
 
     def add_client(self) -> None:
         """Lets `mlops` work inside the run. Raises UsageError where it cannot."""

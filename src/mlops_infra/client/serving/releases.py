@@ -17,6 +17,7 @@ from mlops_infra.client.base.run_options import EndpointOptions, Options, second
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.defaults import with_defaults
 from mlops_infra.client.project.env_files import read_env_files
+from mlops_infra.client.runs.prepare import submission_of_tree
 from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.runs.schedules import find_schedule
 from mlops_infra.client.runs.submit import Submission
@@ -148,7 +149,7 @@ class NewVersion:
                 has_engine_metrics=engine.has_metrics, model_name=files.name, model_path=engine.path,
             )  # fmt: skip
         else:
-            submission = Submission.of_tree(
+            submission = submission_of_tree(
                 session, recipe, options.packages, folder, say, as_of=options.as_of, env_files=env_files
             )
             if endpoint.sticky is None and (library := _library_with_sessions(submission)):
