@@ -15,7 +15,7 @@ Allowed = Mapping[str, Any]
 """Fields of `Request`."""
 WHOLE_PLATFORM = ("adopt", "replace", "drop_recipient")
 """The options that a run of one part would apply only in part."""
-RESULT_LOSS = typer.Option(False, "--allow-result-loss", help="Accept that runs lose the files that wait on a node.")
+RESULT_LOSS = typer.Option(False, "--allow-result-loss", help="Accept that runs lose unsaved files on a node.")
 
 
 def _flag(name: str, text: str) -> tuple[Any, Any]:
@@ -34,7 +34,7 @@ _OPTIONS = {
     "allow_data_loss": _flag("--allow-data-loss", "Allow claims, namespaces and CRDs to be deleted."),
     "allow_result_loss": (bool, RESULT_LOSS),
     "allow_downgrade": _names("--allow-downgrade", "COMPONENT", "Allow an older containerd or add-on"),
-    "drop_recipient": _names("--drop-recipient", "KEY", "Encrypt new backups no longer for this public key"),
+    "drop_recipient": _names("--drop-recipient", "KEY", "Stop encrypting new backups for this public key"),
     "overwrite": _flag("--overwrite", "Apply this cluster.yaml although a newer one was applied."),
 }
 

@@ -115,7 +115,7 @@ def verify(
 ) -> None:
     """Read a whole bundle and compare every checksum.
 
-    Also checks that the bundle is of this cluster. Exit 1: it is invalid; the reason is printed.
+    Also checks that the bundle is from this cluster. Exit 1: it is invalid; the reason is printed.
     """
     from mlops_infra.app.backup.bundle import identity_of
     from mlops_infra.app.backup.bundle import verify as verify_bundle

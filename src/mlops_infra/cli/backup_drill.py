@@ -25,7 +25,7 @@ def drill(
     An etcd and an API server run in containers on a master, without network and with limited memory and CPU; the
     cluster is not touched, and everything is removed. Reports the time it took and the age of the data. With
     backup.volumes, one volume is restored beside itself and compared; and the database of the ML services is loaded,
-    and the files of its models are looked for. Exit 2: something did not come back.
+    and the files of its models are looked for. Exit 2: something was not restored.
 
     Example:  mlops-infra backup drill
     """

@@ -321,7 +321,7 @@ if os.environ.get("LOG"):
 
 
 def test_a_refusal_points_to_the_file_that_has_the_dependencies(read):
-    with pytest.raises(InfraError, match="no file of dependencies is in use"):
+    with pytest.raises(InfraError, match="no dependency file is in use"):
         read({"train.py": "import a", "Dockerfile": "RUN pip install a==1"})
     assert read.said[0].startswith("Dockerfile installs")
 

@@ -27,7 +27,7 @@ from mlops_infra.pod.common.contract import SETTINGS_FILE, SETTINGS_MAP, NewerFo
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import Json
 
-UPGRADE = "Install the release of mlops-infra that the platform has: `mlops` is a part of it."
+UPGRADE = "Ask your administrator for the wheel from `mlops-infra access client`, then run: uv tool install WHEEL"
 _Result = TypeVar("_Result")
 
 

@@ -44,10 +44,10 @@ def storage_of(session: Session) -> Storage:
     except RequestError as error:
         if error.status in (403, 404):
             remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
-            raise InfraError("This platform is of an earlier release, and counts no storage", remedy=remedy) from None
+            raise InfraError("This platform is too old to report storage usage", remedy=remedy) from None
         if error.status == 503:
             remedy = "Try again in a minute, or ask your administrator to run `mlops-infra doctor`."
-            raise UnreachableError(f"The storage is not known now: {error.message}", remedy=remedy) from None
+            raise UnreachableError(f"Storage usage is unavailable: {error.message}", remedy=remedy) from None
         raise
     answer["largest_runs"] = [RunSize(**_known(RunSize, run)) for run in answer["largest_runs"]]
     return Storage(**_known(Storage, answer))

@@ -36,7 +36,10 @@ WITH = typer.Option(
 )
 PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
 AS_OF = typer.Option(
-    "", "--as-of", metavar="DATE", help="Use the packages and Python of this day; `commit` is that of the last commit."
+    "",
+    "--as-of",
+    metavar="DATE",
+    help="Use the packages and Python of this date; `commit` means the last commit's date.",
 )
 IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and install nothing.")
 EXPERIMENT = typer.Option(
@@ -46,7 +49,7 @@ DATA = typer.Option(
     [],
     "--data",
     metavar="SOURCE:PATH",
-    help="Mount s3://BUCKET/PATH, or a folder NAME/PART of `ps --all`, read-only (repeatable).",
+    help="Mount s3://BUCKET/PATH, or a data folder NAME[/SUBFOLDER], read-only (repeatable).",
 )
 SAVE_LIMIT = typer.Option(
     None,

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer()
 _WHAT_STAYS = (
-    "models and artifacts that were logged to MLflow stay. To free their room, delete them there, and ask your "
+    "models and artifacts that were logged to MLflow stay. To free that space, delete them there, and ask your "
     "administrator to run `mlops-infra ml collect`."
 )
 
@@ -30,7 +30,9 @@ def rm(
     paths: list[str] | None = typer.Argument(
         None, metavar="PATH", help="Files or folders, as `mlops pull --list` shows them. Default: all."
     ),
-    unsaved: bool = typer.Option(False, "--unsaved", help="Give up the files that wait for room on a node instead."),
+    unsaved: bool = typer.Option(
+        False, "--unsaved", help="Instead, discard the unsaved files that are still on a node."
+    ),
     yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask for confirmation."),
     as_json: bool = shared.JSON,
 ) -> None:
@@ -79,7 +81,7 @@ def _plan_text(run: Run, planned: Removed) -> str:
     if planned.names:
         text += f" ({', '.join(planned.names)})"
     if not (planned.freed_bytes or planned.shared_bytes):
-        return f"{text}. That frees no room, because they are stored together with files that stay"
+        return f"{text}. That frees no space, because they are stored together with files that stay"
     return f"{text}, and frees {size_text(planned.freed_bytes)}{_shared_text(planned)}"
 
 

@@ -20,7 +20,7 @@ def renew(
     yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before renewing all."),
     as_json: bool = shared.JSON,
 ) -> int:
-    """Give schedules and endpoints the programs of this `mlops`.
+    """Upgrade schedules and endpoints to this version of `mlops`.
 
     They keep their code, packages, secrets and keys. It needs no project.
 

@@ -45,7 +45,7 @@ def usage(
     days: int = typer.Option(30, "--days", min=1, max=400, metavar="N", help="Number of days, including today (UTC)."),
     as_json: bool = shared.JSON,
 ) -> None:
-    """Show GPU hours, the room for results, and who uses it."""
+    """Show GPU hours, and storage usage by person and run."""
     from mlops_infra.client.cli.usage import show_usage
 
     screen = Screen(as_json=as_json)

@@ -29,7 +29,7 @@ def day_of(given: str, tree: Tree | None) -> str:
     if given == COMMIT:
         if tree and (committed := _last_commit(tree)):
             return str(committed)
-        raise UsageError("--as-of commit finds no commit of git here", remedy="Name the day, as in --as-of 2023-07-24.")
+        raise UsageError("--as-of commit finds no git commit here", remedy="Name the day, as in --as-of 2023-07-24.")
     day = None
     if re.fullmatch(r"\d{4}-\d\d-\d\d", given):
         with suppress(ValueError):

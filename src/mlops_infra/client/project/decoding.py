@@ -33,7 +33,7 @@ def decode(content: bytes, name: str) -> str:
     if "\0" in text:
         raise ConfigError(
             f"{name} is not UTF-8 text: save the file as UTF-8",
-            details="It has zero bytes. Windows PowerShell leaves such when it adds a line with `>>`.",
+            details="It contains NUL bytes. Windows PowerShell writes them when it adds a line with `>>`.",
         )
     return _with_unix_line_ends(text)
 

@@ -22,7 +22,7 @@ _REMEDIES = {
     "caffeinate|open|xdg-open|pbcopy|osascript|notify-send": "Leave that out.",
     "zsh|fish|tcsh|powershell|pwsh|cmd": "Use bash instead.",
     r"py|python3?\.exe": "Write `python` instead.",
-    r".+\.(bat|cmd|ps1)|(powershell|cmd)\.exe": "It runs on Linux, so write these steps as a script for bash.",
+    r".+\.(bat|cmd|ps1)|(powershell|cmd)\.exe": "It runs on Linux, so write these steps as a bash script.",
 }
 """What to do without a program, by a pattern for its name."""
 _OF_ANOTHER_MACHINE = re.compile(r"/(home|Users|opt/homebrew)/|/(opt|usr/local)/\w*(conda|forge)\d?/|[A-Za-z]:[\\/]")

@@ -138,7 +138,7 @@ def _with_venv(needs: Needs, tree: Tree, words: Sequence[str]) -> Needs:
 
 
 def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Callable[[str], None]) -> None:
-    """For a project without a file of dependencies, says what its scripts import and --with lacks.
+    """For a project without a dependency file, says what its scripts import and --with lacks.
 
     Raises InfraError if the command cannot even start.
     """
@@ -168,7 +168,7 @@ def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Call
     if certain and is_sure and not has_packages:
         if plan.has_other_sources:
             raise InfraError(
-                f"{words[1]} imports {', '.join(certain)}, and no file of dependencies is in use",
+                f"{words[1]} imports {', '.join(certain)}, and no dependency file is in use",
                 remedy=f"Use the file that is named above, or add {options(certain)}. These names are guessed.",
             )
         raise InfraError(

@@ -74,7 +74,7 @@ def find_source(tree: Tree, words: Sequence[str], more: Sequence[str] = ()) -> S
             return source
         return replace(source, passed_over=_passed_over(tree, words, source, more))
     except (AttributeError, KeyError, TypeError, ValueError) as error:
-        brief = "A value in a file of dependencies, a lock file or the script's header is missing or has the wrong type"
+        brief = "A value in a dependency file, a lock file or the script's header is missing or has the wrong type"
         raise ConfigError(brief, details=str(error)) from None
 
 
@@ -96,7 +96,7 @@ def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: 
         manifest = of_conda[0] if of_conda else pixi_manifest(tree)
         if manifest is None or manifest.suffix != ".toml":
             remedy = "Name its file with --with PATH/pixi.toml."
-            raise UsageError(f"No file of pixi is in use for the environment `{environments[-1]}`", remedy=remedy)
+            raise UsageError(f"No pixi manifest is in use for the environment `{environments[-1]}`", remedy=remedy)
         return _of_conda(tree, manifest, [given for given in more if not given.startswith(PIXI)], environments[-1])
     if of_conda:
         return _of_conda(tree, of_conda[0], more)

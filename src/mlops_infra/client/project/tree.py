@@ -185,7 +185,7 @@ def git(folder: Path, *words: str, may_fail: bool = False) -> str:
         done = subprocess.run(["git", *words], cwd=folder, capture_output=True, check=False)
     except FileNotFoundError:
         raise InfraError(
-            "git is not installed", remedy="Install it: it tells which files belong to a project."
+            "git is not installed", remedy="Install it: `mlops` uses it to list a project's files."
         ) from None
     if done.returncode and not may_fail:
         raise InfraError(f"git cannot read {folder}", details=done.stderr.decode(errors="replace"))

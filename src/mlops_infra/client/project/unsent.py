@@ -52,7 +52,7 @@ def notices_about(
             f"Add !/{data[0]} to .mlopsignore to send it, or /{data[0]} to hide this notice."
         )
     if pointers := _lfs_pointers(tree):
-        yield f"these are only pointers of Git LFS: {some_of(pointers, 3)}. To fetch their content: git lfs pull"
+        yield f"these are only Git LFS pointers: {some_of(pointers, 3)}. To fetch their content: git lfs pull"
 
 
 def _overlap(path: str, other: str) -> bool:

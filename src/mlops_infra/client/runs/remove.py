@@ -98,7 +98,7 @@ def refuse_old_platform(session: Session, what: str) -> None:
 def _plain(path: str, run: Run) -> str:
     plain = posixpath.normpath(path)
     if plain.split("/")[0] in ("", ".", ".."):
-        remedy = f"`mlops pull {run.id} --list` shows the paths. Without a path, all files go."
+        remedy = f"`mlops pull {run.id} --list` shows the paths. Without a path, all are deleted."
         raise UsageError(f"`{path}` is not a path among the files of a run", remedy=remedy)
     return plain
 
@@ -121,7 +121,7 @@ def _refuse_if_needed(run: Run, needs: Sequence[Need]) -> None:
     if need.kind == "schedule":
         remedy = f"To remove the schedule: mlops stop {need.name}"
     elif need.lacks_room:
-        remedy = f"Free room elsewhere, or give up the files that wait on its node: mlops rm {need.name} --unsaved"
+        remedy = f"Free space elsewhere, or discard its unsaved files: mlops rm {need.name} --unsaved"
     if need.name == run.id:
         raise InfraError(f"{run.id} has not ended, or its last files are not saved yet", remedy=remedy)
     raise InfraError(f"The {need.kind} {need.name} needs the files of {run.id}", remedy=remedy)
@@ -156,7 +156,7 @@ def check_not_removed(session: Session, id_: str, artifacts: str, say: Callable[
             raise
         tags = {REMOVED: "it was deleted in MLflow"}
     if REMOVED in tags:
-        remedy = f"To make them again: mlops run --again {id_}"
+        remedy = f"To recreate them: mlops run --again {id_}"
         raise InfraError(f"{id_} has no files any more: {tags[REMOVED]}", remedy=remedy)
     if PARTLY_REMOVED in tags:
         say(f"{id_}: {tags[PARTLY_REMOVED]}")

@@ -132,9 +132,9 @@ def remedy_for(note: Note) -> str:
         return f"{note.origin.node} has stopped reporting. Ask your administrator to run `mlops-infra doctor`."
     if not note.lacks_room:
         return "`mlops ps` lists it until they are saved."
-    remedy = "They are saved once there is room: `mlops usage` lists the largest runs, and `mlops rm ID` frees theirs."
+    remedy = "They are saved once there is space: `mlops usage` lists the largest runs, and `mlops rm ID` frees theirs."
     if note.until:
-        remedy += f" To give them up: mlops rm {note.origin.id} --unsaved"
+        remedy += f" To discard them: mlops rm {note.origin.id} --unsaved"
     return remedy
 
 

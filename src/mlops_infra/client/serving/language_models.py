@@ -211,7 +211,7 @@ def _with_transformers(recipe: Recipe, files: ModelFiles, options: Options) -> R
     remedy = "Add --gpus 1, or serve a GGUF file of it: mlops serve hf://ORG/NAME:FILE.gguf"
     if files.facts.path in (EMBEDDINGS, RERANK):
         raise InfraError(
-            f"{files.name} writes no text, and `transformers serve` has no {files.facts.path}", remedy=remedy
+            f"{files.name} does not generate text, and `transformers serve` has no {files.facts.path}", remedy=remedy
         )
     if files.weights == files.mistral_weights:
         raise InfraError(f"{files.name} is in Mistral's format, which `transformers serve` cannot read", remedy=remedy)
