@@ -19,11 +19,16 @@ _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "--- end of example ---"
 _VARYING = {
     "SNAPSHOT": r"\b\d{8}-\d{6}(?=  )",
+    "POD": r"(?<===> serve-)\S+",
     "ID": r"\b(?:[0-9a-f]{8})+\b",
     "DATE": r"\b\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d)?",
     "AGE": r"(?<=  )\d+[smhd](?=  )",
     "EXPERIMENT": r"(?<=/experiments/)\d+",
     "PORT": r"\d+(?=/lab\?token=)",
+    "HOURS": r"(?<=  )\d+\.\d\d +(\d+\.\d\d +\d+%|not measured)",
+    "READY": r"(?<=  )\d+/\d+(?=  )",
+    "ACCURACY": r"(?<=accuracy )\d\.\d+",
+    "REQUESTS": r"\d+ of its \d+(?= requests)",
 }
 
 

@@ -185,3 +185,18 @@ def test_only_values_that_differ_in_each_run_are_masked() -> None:
     assert shown == masked("a1b2c3d4  running  2m  sleep 600s")
     assert shown != masked("c94e006e  waiting  31s  sleep 600s")
     assert shown != masked("c94e006e  running  31s  sleep 60s")
+
+
+@pytest.mark.parametrize(
+    ("shown", "printed"),
+    [
+        ("ada     0.05  0.04  80%", "ada  10.31  0.00   0%"),
+        ("ada     0.05  0.04  80%", "ada  0.01  not measured"),
+        ("==> serve-shop-6d8f7b9c54-x2kqp (version d82c41f7) <==", "==> serve-shop-5f6d7c8b-b (version a1b2c3d4) <=="),
+        ("wine      1/1    c7d2e915", "wine  2/2  a1b2c3d4"),
+        ("the accuracy 1.000", "the accuracy 0.978"),
+        ("4 of its 4 requests", "9 of its 12 requests"),
+    ],
+)
+def test_a_page_may_show_one_example_of_a_value_that_varies(shown: str, printed: str) -> None:
+    assert matches(masked(shown), masked(printed))

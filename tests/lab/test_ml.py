@@ -37,7 +37,7 @@ from platform_lab import wait_for
 from ruamel.yaml import YAML
 from workbench_site import Member, serves_wine
 
-from console_blocks import examples_of, matches, outputs_of
+from console_blocks import examples_of, masked, matches, outputs_of
 from mlops_infra.addons.ml.programs.keeper.garage import FLOOR, MARGIN, RESERVE
 
 pytestmark = [
@@ -203,7 +203,7 @@ def test_the_tutorial(lab):
     wrong = [
         f"$ {example.command}\n--- the page shows\n{example.output}\n--- it printed\n{text}"
         for example, text in zip(examples, printed, strict=True)
-        if not matches(example.output, text)
+        if not matches(masked(example.output), masked(text))
     ]
     assert not wrong, "\n\n".join(wrong)
 
