@@ -172,3 +172,10 @@ def test_command_lines_are_found_in_texts(text: str, lines: list[str]) -> None:
 )
 def test_mistakes_are_found_in_command_lines(line: str, why: str) -> None:
     assert mistake(line) == why
+
+
+def test_options_that_guides_name_without_a_command_exist() -> None:
+    known = {name for option in typer.main.get_command(app).commands["run"].params for name in option.opts}
+    for page in ("data-folders.md", "from-laptop.md", "older-projects.md"):
+        named = set(re.findall(r"`(--[\w-]+)", (ROOT / "docs/how-to" / page).read_text()))
+        assert named and named <= known, page

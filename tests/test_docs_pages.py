@@ -200,3 +200,11 @@ def test_only_values_that_differ_in_each_run_are_masked() -> None:
 )
 def test_a_page_may_show_one_example_of_a_value_that_varies(shown: str, printed: str) -> None:
     assert matches(masked(shown), masked(printed))
+
+
+def test_the_data_folders_of_the_guide_are_valid(tmp_path: Path) -> None:
+    config = new_file(tmp_path)
+    cluster = yaml.safe_load(config.read_text())
+    cluster["ml"] |= yaml.safe_load(yaml_of("docs/how-to/data-folders.md")[0])["ml"]
+    config.write_text(yaml.safe_dump(cluster))
+    assert run(["--config", str(config), "validate", "--no-secrets"]) == 0
