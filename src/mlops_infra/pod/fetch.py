@@ -14,7 +14,7 @@ from threading import Event
 
 from mlops_infra.pod.common.contract import OWN_LOGIN
 from mlops_infra.pod.common.environment import WORK
-from mlops_infra.pod.common.folders import DATA_VARIABLE
+from mlops_infra.pod.common.folders import DATA_VARIABLE, is_folder
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
@@ -39,7 +39,7 @@ def main(path: str, cache_size: str, *more: str) -> None:
         unpack(Tracking(own, retry_seconds=120), path, digest)
     except RunError as error:
         sys.exit(f"mlops: {error.problem} {error.remedy}")
-    if urls:
+    if not all(map(is_folder, urls)):
         sets = DataSets(int(cache_size), say, Event(), is_for_replica=True)
         try:
             sets.provide_all(urls, view := cache.hold_view(os.environ["POD"]))
