@@ -137,8 +137,8 @@ def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat
     for _ in range(4):
         assert ada.call("chat-vision", "/v1/completions", long, key=key)[0] == 200
         time.sleep(15)
-    assert series(lab, 'traefik_service_requests_total{service=~".+-serve-chat-serve-chat.+"}'), "as the rule expects"
-    for about in ('endpoint="chat"', 'service=~".*serve-chat.*"'):
+    assert series(lab, 'nginx_ingress_controller_requests{ingress="serve-chat"}'), "as the rule expects"
+    for about in ('endpoint="chat"', 'ingress="serve-chat"'):
         assert series(lab, f"absent_over_time(ALERTS{{{about}}}[1m])"), "no alert is even pending"
     endless = {"prompt": "1, 2, 3,", "max_tokens": 2000, "ignore_eos": True}
     ada.call("chat-vision", "/v1/completions --max-time 2", endless, key=key)
