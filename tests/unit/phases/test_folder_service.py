@@ -161,3 +161,18 @@ def test_up_explains_a_fault(make, tmp_path, monkeypatch):
     assert "has not been checked" in waited("")[1]
     code, said = waited(f"{stamp} a ok \n{stamp} b unreadable It has mode 750.\n")
     assert code == 1 and said.startswith("the folder b (/data) is not readable") and "mode 750" in said
+
+
+@pytest.mark.parametrize(
+    ("states", "code"), [("unreadable unreadable ok", 1), ("unreadable ok", 0), ("silent silent silent ok", 0)]
+)
+def test_up_stops_waiting_when_a_check_that_began_later_finds_a_lasting_fault(make, tmp_path, states, code):
+    cluster = make(ml={"folders": [{"name": "a", "path": "/data"}]})
+    name = cluster.pod_nodes[0].name
+    script = host.wait_script(cluster, name).replace(report.RUN, str(tmp_path))
+    for number, state in enumerate(["unreadable", *states.split()]):
+        file = tmp_path / str(3 * number)
+        file.write_text(f"{report.stamp(cluster, name)} a {state} \n")
+        os.utime(file, (0, file.stat().st_mtime + number))
+    service = "n=0; sleep() { n=$((n + 1)); [ ! -e $n ] || mv $n status; }; mv 0 status\n"
+    assert subprocess.run(["sh", "-ec", service + script], cwd=tmp_path, check=False).returncode == code

@@ -101,11 +101,17 @@ def watch_settings(cluster: Cluster, node: str) -> Settings:
 
 
 def wait_script(cluster: Cluster, node: str) -> str:
+    stamp = report.stamp(cluster, node)
+    # Waiting does not change these verdicts, except on a NAS, whose modes the node caches.
+    lasting = [f"{folder.name} (unreadable|overlaps)" for folder in folders_on(cluster, node) if not folder.nfs]
+    settled = "|".join(["[^ ]* ok", *lasting])
     return render(
         "folders/wait.sh.j2",
         read=STATUS.script,
         patience=_PATIENCE,
-        stamp=report.stamp(cluster, node),
+        stamp=stamp,
+        file=f"{report.RUN}/status",
+        settled=f"^{stamp} ({settled})",
         faults={folder.name: report.faults(folder, node) for folder in folders_on(cluster, node)},
     )
 
