@@ -8,7 +8,7 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(3600),
-    pytest.mark.covers("client/serving/healing.py", "pod/serving/health.py"),
+    pytest.mark.covers("client/serving/healing.py", "client/serving/unready.py", "pod/serving/health.py"),
     pytest.mark.independent,
 ]
 
@@ -43,8 +43,10 @@ def test_a_frozen_server_is_restarted_once_although_it_then_starts_slowly(lab, a
     try:
         wait_for(lambda: ada.call("shop", "/freeze")[0] == 200, 60, 2)
         wait_for(restarts, 240, 3)
+        wait_for(lambda: "is restarting" in ada("ps").stdout, 60, 2)
         wait_for(lambda: ada.call("shop")[0] == 200, 240, 5)
         assert restarts() == 1
-        assert "--hang-timeout" in lab.kubectl("-n apps logs deployment/serve-shop -c helper")
+        assert "--hang-timeout" in ada("logs", "shop").stdout
+        assert lab.kubectl("-n apps logs deployment/serve-shop -c helper").count("--hang-timeout") == 1
     finally:
         ada("stop", "shop", "--yes")

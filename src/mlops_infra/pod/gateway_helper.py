@@ -63,6 +63,7 @@ class Helper:
         self._first_request = first_request.FirstRequest(gateway.port, gateway.model_name, gateway.model_path)
         patience = _PATIENCE_WITH_MODELS if gateway.is_model_server else _PATIENCE_WITH_ENGINES
         self._health = Health(gateway.hang_timeout, patience, self._count_losses)
+        self._was_dead = False
         self._progress: ModelProgress | EngineProgress | None = None
         if gateway.is_model_server:
             self._progress = ModelProgress(gateway.port)
@@ -211,9 +212,12 @@ class Helper:
         return "ready\n"
 
     def _liveness(self) -> str:
-        if reason := self._health.why_dead():
-            # The kubelet's event has only the status.
+        reason = self._health.why_dead()
+        if reason and not self._was_dead:
+            # The kubelet's event has only the status. It asks several times before a restart.
             say(reason)
+        self._was_dead = bool(reason)
+        if reason:
             raise UnavailableError(reason)
         return "alive\n"
 

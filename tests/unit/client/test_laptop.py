@@ -39,7 +39,7 @@ def said(write, tmp_path, monkeypatch):
         ("#!/bin/zsh", "Use bash"),
         ("#!/opt/homebrew/bin/bash", "/usr/bin/env"),
         ("cd $(git rev-parse --show-toplevel)", "no repository"),
-        ("python a.py --in ~/sets/a.csv", "--data"),
+        ("python a.py --in ~/sets/a.csv", "--data SOURCE:/data/sets and write /data/sets/a.csv"),
         ('DATA="HERE/sets"', "--data"),
         ("cd HERE/project/lib", "write lib instead"),
     ],

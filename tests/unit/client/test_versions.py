@@ -65,7 +65,7 @@ def test_a_version_that_was_rolled_back_is_refused_until_it_is_named(client, rel
     client.rollback("shop")
     assert "was rolled back" in release("bad", keep=True).reason
     release("better")
-    assert "was rolled back" in release("bad", allow_repeat="another").reason
+    assert "was rolled back" in release("bad", allow_repeat="0123abcd").reason
     assert client.endpoint("shop").serves == "better"
     assert release("bad", allow_repeat=bad.id).id == client.endpoint("shop").version
     release("better")
@@ -130,3 +130,19 @@ def test_a_repeated_release_restores_a_deleted_ingress(platform, release):
     del platform.kubernetes["ingresses/serve-shop"]
     release()
     assert "ingresses/serve-shop" in platform.kubernetes
+
+
+def test_a_rollback_and_a_refusal_name_the_served_version_once(release, capsys):
+    good = release("good")
+    release("bad")
+    assert mlops(["rollback", "shop"]) == 0 and f"serve version {good.id}" in capsys.readouterr().err
+    refused = release("bad")
+    # Only with --json does the log go to standard error too.
+    for options in (["--json"], []):
+        assert mlops(["logs", "-f", refused.id, *options]) == 1
+        assert capsys.readouterr().err.count(f"keeps serving version {good.id}") == 1
+
+
+def test_only_the_id_of_a_version_can_be_repeated(client, capsys):
+    assert mlops(["serve", "models:/m/1", "--allow-repeat=zzz", "--dry-run"]) == ExitCode.USAGE
+    assert "not the id of a version" in capsys.readouterr().err

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
@@ -153,6 +154,9 @@ class EndpointOptions:
         for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower"):
             check_type(name, getattr(self, name), bool | None, "True or False")
         check_type("allow_repeat", self.allow_repeat, str, "the id of a version")
+        if self.allow_repeat and not re.fullmatch(r"[0-9a-f]{8}", self.allow_repeat):
+            remedy = "Copy the id from `mlops ps`, or from the message that has refused the release."
+            raise UsageError(f"--allow-repeat {self.allow_repeat} is not the id of a version", remedy=remedy)
         if self.grpc and self.health:
             raise UsageError(
                 "--health cannot be combined with --grpc", remedy="Open the port only when the server is ready."
@@ -212,6 +216,7 @@ def data_sets(given: Sequence[str]) -> dict[str, str]:
     """Returns the addresses of `--data`, by their folders. Raises UsageError."""
     found: dict[str, str] = {}
     for text in given:
+        _refuse_home_folder(text)
         parts = re.fullmatch(r"((?:s3://[\w.-]+|[\w{][\w{}-]*)(?:/.*)?):(/[^/:][^:]*)", text, re.ASCII)
         if not parts or "/.." in parts[2]:
             remedy = "Write it as s3://datasets/images:/data, or as NAME:/data for a folder in `mlops ps --all`."
@@ -222,6 +227,17 @@ def data_sets(given: Sequence[str]) -> dict[str, str]:
                 raise UsageError(f"--data {text} collides with {other}", remedy="Choose a folder such as /data/NAME.")
         found[str(folder)] = parts[1].rstrip("/")
     return found
+
+
+def _refuse_home_folder(text: str) -> None:
+    """A run's home folder is /work, which is erased after the run."""
+    if found := re.fullmatch(r"(.+):(~|\$HOME|\$\{HOME\}|/work)(/[^:]*)?", text):
+        source, home, rest = found.groups("")
+        option = shlex.quote(f"{source}:/data{rest}")
+        raise UsageError(
+            f"--data {text} is in the run's home folder, where nothing can be mounted",
+            remedy=f"Use --data {option}, and change your program to read /data{rest} instead of {home}{rest}.",
+        )
 
 
 def _check_count(option: str, count: int | None, *, least: int, most: int | None = None) -> None:

@@ -100,7 +100,11 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
         shape["trials"] = list(map(asdict, trials_of(session, run)))
     screen.answer(shape)
     if run.reason:
-        show(InfraError(f"{run.id} has failed. {run.reason.splitlines()[0]}", remedy=run.remedy), err=sys.stderr)
+        reason = run.reason.splitlines()[0]
+        brief = f"{run.id} has failed. {reason}"
+        if run.kind == "release" and screen.has_just_shown(reason):
+            brief = f"{run.id} has failed for the reason above."
+        show(InfraError(brief, remedy=run.remedy), err=sys.stderr)
     elif run.state != "finished":
         screen.say(
             f"{run.id} has ended with exit code {run.exit_code}" if run.exit_code else f"{run.id} was {run.state}"

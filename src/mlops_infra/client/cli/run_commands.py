@@ -18,7 +18,10 @@ app = typer.Typer()
 @app.command()
 def ps(
     all_: bool = typer.Option(
-        False, "--all", "-a", help="Also show ended runs, the runs of sweeps, data folders, and GPU types and usage."
+        False,
+        "--all",
+        "-a",
+        help="Also show the last day's finished and failed runs (not stopped ones), sweeps' runs, folders and GPUs.",
     ),
     as_json: bool = shared.JSON,
 ) -> None:
@@ -28,6 +31,7 @@ def ps(
     from mlops_infra.client.runs.runs import all_runs, own_jobs, under_way
     from mlops_infra.client.runs.schedules import list_schedules
     from mlops_infra.client.serving.endpoints import list_endpoints
+    from mlops_infra.client.serving.unready import unready_reasons
 
     screen = Screen(as_json=as_json)
     session = shared.client(screen).session
@@ -37,7 +41,8 @@ def ps(
         runs = under_way(runs)
     gpus = gpu_queue(session, jobs) if all_ else None
     folders = list_folders(session) if all_ else None
-    screen.listing(runs, list_endpoints(session), gpus, list_schedules(session), folders)
+    endpoints = list_endpoints(session)
+    screen.listing(runs, endpoints, gpus, list_schedules(session), folders, unready=unready_reasons(session, endpoints))
 
 
 @app.command()

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import sys
-from collections.abc import Sequence
+import textwrap
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from mlops_infra.client.base.log_decoder import LogDecoder
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
+from mlops_infra.ui.console import is_terminal, style_for, table, width, write, write_json, write_output
 
 if TYPE_CHECKING:
     from mlops_infra.client.base.folders import Folder
@@ -28,6 +31,7 @@ class Screen:
         self._decoder = LogDecoder()
         self._open_line = ""
         """The log whose last line has not ended."""
+        self._log_end = ""
 
     @property
     def can_ask(self) -> bool:
@@ -62,7 +66,17 @@ class Screen:
             elif self._open_line != name:
                 text = f"\n{prefix}{text}"
         self._open_line = "" if text.endswith("\n") else name
+        self._log_end = (self._log_end + text)[-4000:]
         write_output(sys.stderr if self.as_json else sys.stdout, text)
+
+    def has_just_shown(self, text: str) -> bool:
+        """Whether the reader of standard error has seen this at the end of a log."""
+        if text not in self._log_end:
+            return False
+        try:
+            return self.as_json or os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
+        except OSError:
+            return False
 
     def answer(self, shape: object, text: str = "") -> None:
         """Prints a command's result. Nothing is masked: the user has asked for these logins."""
@@ -89,26 +103,28 @@ class Screen:
         gpus: dict[str, Any] | None = None,
         schedules: Sequence[Schedule] = (),
         folders: Sequence[Folder] | None = None,
+        *,
+        unready: Mapping[str, str] | None = None,
     ) -> None:
-        style = style_for(sys.stdout)
         rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
         for run in runs:
             state = f"{run.state} ({run.exit_code})" if run.exit_code else run.state
             why = run.reason.partition("\n")[0]
             rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _what_it_does(run), why))
-        served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES")]
+        served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES", "WHY")]
         for endpoint in endpoints:
             ready = f"{endpoint.ready}/{endpoint.replicas}"
-            served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves)))
+            why = (unready or {}).get(endpoint.name, "")
+            served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves), why))
         parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, *_gpu_tables(gpus or {})]
         parts.append(_folder_rows(folders or ()))
-        tables = ["\n".join(table(part, style)) for part in parts if len(part) > 1]
+        tables = ["\n".join(_fitted_table(part)) for part in parts if len(part) > 1]
         shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
         shape["schedules"] = list(map(asdict, schedules))
         if folders is not None:
             shape["folders"] = list(map(asdict, folders))
         self.answer(
-            shape, "\n\n".join(tables) or "Nothing is running. `mlops ps --all` also lists the runs of the last day."
+            shape, "\n\n".join(tables) or "Nothing is running. `mlops ps --all` also lists finished and failed runs."
         )
         outdated = [schedule.name for schedule in schedules if schedule.is_outdated]
         outdated += (endpoint.name for endpoint in endpoints if endpoint.is_outdated)
@@ -121,6 +137,24 @@ class Screen:
             *((caller.name, "new and old" if caller.has_old_key else "one") for caller in callers),
         ]
         self.answer({"callers": list(map(asdict, callers))}, "\n".join(table(rows, style_for(sys.stdout))))
+
+
+def _fitted_table(rows: Sequence[Sequence[str]]) -> list[str]:
+    """In a terminal that is too narrow, each reason goes below its row, and the commands are shortened."""
+    style = style_for(sys.stdout)
+    lines = table(rows, style)
+    room = shutil.get_terminal_size().columns
+    if rows[0][-1] not in ("WHY", "FAULTS") or not is_terminal(sys.stdout) or max(map(width, lines)) <= room:
+        return lines
+    heading, *lines = table([row[:-1] for row in rows], style)
+    wrapper = textwrap.TextWrapper(
+        room, initial_indent="  ", subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
+    )
+    fitted = [heading]
+    for line, row in zip(lines, rows[1:], strict=True):
+        fitted.append(_short(line, room) if rows[0][-2] == "COMMAND" else line)
+        fitted += wrapper.wrap(row[-1])
+    return fitted
 
 
 def _what_it_does(run: Run) -> str:
@@ -177,8 +211,8 @@ def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:
     return types, teams, rows
 
 
-def _short(text: str) -> str:
-    return text if len(text) <= 40 else f"{text[:39]}…"
+def _short(text: str, most: int = 40) -> str:
+    return text if len(text) <= most else f"{text[: most - 1]}…"
 
 
 def _age(stamp: str) -> str:

@@ -78,5 +78,16 @@ def _remedy(tree: Tree, path: Path) -> str:
     below_home = path.relative_to(Path.home()) if path.is_relative_to(Path.home()) else Path(path.name)
     for_results = f"For results, write {('outputs' / below_home).as_posix()} instead, which is saved."
     if os.path.lexists(path):
-        return f"A run does not have its files: put them into the project, or mount them with --data. {for_results}"
+        return f"A run does not have its files: put them into the project, or {_way_to_mount(below_home)} {for_results}"
     return f"A run cannot create it. {for_results}"
+
+
+def _way_to_mount(below_home: Path) -> str:
+    """Nothing can be mounted in a run's home folder, so the program has to read another path."""
+    top = Path(*below_home.parts[:1])
+    if not (Path.home() / top).is_dir():
+        top = Path()
+    return (
+        f"add --data SOURCE:{('/data' / top).as_posix()} and write {('/data' / below_home).as_posix()} instead. "
+        f"SOURCE is an s3:// address or a folder in `mlops ps --all` with these files of {('~' / top).as_posix()}."
+    )

@@ -22,6 +22,7 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
 from mlops_infra.pod.common.contract import ABOUT, ORDER, WITH_PROGRAM, Result
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
+from mlops_infra.pod.common.folders import CLAIM_PREFIX
 from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, failure_of, has_ended, has_job_ended, is_final
 from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
@@ -208,6 +209,8 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
         )
         # The rest is a command of kubectl, or Kueue's count of the nodes.
         reason = re.split("; if that lasts|: couldn't assign flavors to pod set main: topology", why)[0]
+        if f'failed to create subPath directory for volumeMount "{CLAIM_PREFIX}' in reason:
+            reason = "a path of --data was not found in its folder"
         if reason and (names := needed.get(run.job)):
             reason = with_folder_faults(reason, names, folders)
         return replace(run, reason=reason, state="waiting" if why else "running")

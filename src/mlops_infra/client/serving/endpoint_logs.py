@@ -1,4 +1,4 @@
-"""What the programs of an endpoint's replicas print."""
+"""What the programs of an endpoint's replicas print, and why one that hung was restarted."""
 
 from __future__ import annotations
 
@@ -9,9 +9,12 @@ from typing import NoReturn
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.endpoints import endpoint_named
+from mlops_infra.client.serving.unready import program_status
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.serving.health import RESTARTED
+from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import VERSION
 
 _USUAL_TAIL = 200
@@ -32,8 +35,12 @@ class ReplicaLogs:
 
     def read(self) -> dict[str, str]:
         """Returns the text of each replica's program, or of its init container while that has not ended."""
-        found = {}
+        found: dict[str, str] = {}
         for pod, container in self._sources():
+            if container == "helper":
+                for line in self._new_lines((pod, container), is_earliest=True)[-1:]:
+                    found[pod] = f"{line}\n{found[pod]}"
+                continue
             try:
                 found[pod] = self._session.api("GET", f"pods/{pod}/log", container=container, **self._limits) or ""
             except InfraError as error:
@@ -61,13 +68,17 @@ class ReplicaLogs:
     def _sources(self) -> list[tuple[str, str]]:
         pods = self._session.items("pods", f"{ENDPOINT}={self._name}")
         self.versions |= {pod["metadata"]["name"]: pod["metadata"]["labels"].get(VERSION, "unknown") for pod in pods}
-        return [
-            (pod["metadata"]["name"], "fetch" if pod["status"]["phase"] == "Pending" else "program") for pod in pods
-        ]
+        sources = []
+        for pod in pods:
+            name = pod["metadata"]["name"]
+            sources.append((name, "fetch" if pod["status"]["phase"] == "Pending" else "program"))
+            if program_status(pod).get("restartCount") and has_helper(pod):
+                sources.append((name, "helper"))
+        return sources
 
     def _new_lines(self, source: tuple[str, str], *, is_earliest: bool) -> list[str]:
         (pod, container), last = source, self._last_times.get(source)
-        limits: Json = {"sinceTime": re.sub(r"\.\d+", "", last)} if last else {}
+        limits: Json = {"sinceTime": _in_whole_seconds(last)} if last else {}
         is_start = last is None and is_earliest
         if is_start:
             # Even with --tail 0 the time of the last line is needed.
@@ -83,4 +94,12 @@ class ReplicaLogs:
             self._last_times[source] = max(stamp for stamp, _ in new)
         elif is_start and "sinceSeconds" not in self._limits:
             self._last_times[source] = ""
-        return [] if is_start and self._limits.get("tailLines") == 0 and new else [line for _, line in new]
+        if is_start and self._limits.get("tailLines") == 0:
+            return []
+        if container == "helper":
+            return [f"{line} (at {_in_whole_seconds(stamp)})" for stamp, line in new if RESTARTED in line]
+        return [line for _, line in new]
+
+
+def _in_whole_seconds(stamp: str) -> str:
+    return re.sub(r"\.\d+", "", stamp)

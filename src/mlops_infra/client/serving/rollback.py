@@ -68,7 +68,7 @@ def roll_back(
     else:
         rescale(session.api, deployment)
     deployment = deployment_named(session, name)
-    say(f"waiting until all replicas serve {endpoint_of(session, deployment).serves}")
+    say(f"waiting until all replicas serve version {target} ({endpoint_of(session, deployment).serves})")
     while not is_rolled_out(deployment):
         time.sleep(1)
         deployment = deployment_named(session, name)

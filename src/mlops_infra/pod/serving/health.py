@@ -6,6 +6,9 @@ import time
 from collections.abc import Callable
 from threading import Lock
 
+RESTARTED = "so it is restarted."
+"""By these words `mlops logs` finds the reason for a restart in the helper's log."""
+
 
 class Health:
     """What is known about a program since its start.
@@ -73,7 +76,7 @@ class Health:
         limit = f"{self._limit:.0f} s (--hang-timeout)"
         with self._lock:
             if self._failure and self._clock() - self._failing_since > self._limit:
-                return f"The program has not been ready for {limit}, so it is restarted. {self._failure}"
+                return f"The program has not been ready for {limit}, {RESTARTED} {self._failure}"
             if self.stalled_seconds() > self._limit:
-                return f"The program has made no progress for {limit}, so it is restarted."
+                return f"The program has made no progress for {limit}, {RESTARTED}"
             return ""

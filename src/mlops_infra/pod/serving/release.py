@@ -122,7 +122,8 @@ class Release:
         if same and self.rollout.repeats not in same:
             self._forget(self.template)
             raise RunError(
-                f"This is version {same[-1]} again, which was rolled back. The endpoint keeps serving {served.serves}.",
+                f"This is version {same[-1]} again, which was rolled back. "
+                f"The endpoint keeps serving version {served.version} ({served.serves}).",
                 f"Release another model or other code. To serve this one after all, add --allow-repeat {same[-1]}",
             )
         return True
