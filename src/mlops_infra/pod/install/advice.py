@@ -146,6 +146,8 @@ def _for_library(name: str, suffix: str, recipe: Recipe) -> Advice:
             remedy = "It is a part of NVIDIA's driver. Ask your administrator to run `mlops-infra doctor`."
     elif recipe.image or name in providers.LIBRARIES:
         remedy = _adding(f"conda:{providers.LIBRARIES.get(name)}", recipe)
+        if not recipe.image:
+            remedy = f"Use an --image that has it, or get it from conda-forge. {remedy}"
     elif package := providers.cuda_package_of(name, suffix):
         remedy = _adding(f"conda:{package}", recipe)
     elif name.startswith(("libtorch", "libc10")):
