@@ -18,7 +18,7 @@ def test_a_failed_rank_waits_for_the_loss_of_a_silent_peer_only(monkeypatch, ans
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(jobs, "Api", lambda *_, **__: Mock(return_value={"items": pods}))
     monkeypatch.setattr(lost_peers, "socket", SimpleNamespace(create_connection=Mock(side_effect=answer)))
-    job = jobs.Job(Mock())
+    job = jobs.Job(Mock(recipe=Mock(data={})))
     job.peers = ["a", "b"]
     monkeypatch.setattr(job.stopping, "wait", lambda _: pods.pop())
     lost_peers.leave_if_peer_is_lost(job)

@@ -82,7 +82,9 @@ def test_a_run_knows_of_its_lost_pod_whoever_frees_it(monkeypatch, pods, status,
     monkeypatch.setattr(job, "Api", lambda *_, **__: api)
     for name in ("POD", "JOB_COMPLETION_INDEX", "NAMESPACE"):
         monkeypatch.setenv(name, "0")
-    own = job.Job(SimpleNamespace(job_name="run-a", identity=SimpleNamespace(id="a"), recipe=SimpleNamespace(copies=1)))
+    own = job.Job(
+        SimpleNamespace(job_name="run-a", identity=SimpleNamespace(id="a"), recipe=SimpleNamespace(copies=1, data={}))
+    )
     own.wait_for_predecessors()
     assert (own.has_predecessors, len(api.deleted)) == (has_predecessors, len(pods))
 
