@@ -6,7 +6,6 @@ import os
 import time
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO
 
@@ -90,8 +89,7 @@ class LeftFolder:
         project = results.project
         scanner = Scanner(self._top / PROJECT, project.outputs, Ignored(project.ignored), confined_to=self._top)
         whole = {path: copy.version for path, copy in results.copier.copied.items()}
-        seen = Watch(scanner, project.code).observe_remains(whole, known.in_place)
-        seen = replace(seen, rewritten=known.rewritten.intersection(seen.changed))
+        seen = Watch(scanner, project.code).observe_remains(whole, known)
         # Only the pod could follow these links, so they keep the files that were saved for them.
         return Remains(seen, results.rules(seen).roots(seen.unfinished) | known.scan.followed.keys(), time.time())
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from threading import Lock
@@ -142,10 +142,11 @@ class Watch:
         unfinished = {path for path, version in seen.changed.items() if is_unfinished(path, version)}
         return replace(seen, unfinished=seen.unfinished | unfinished, ending=ending)
 
-    def observe_remains(self, whole: Mapping[str, Version], in_place: Collection[str]) -> Observation:
-        """Observes a folder whose own watch was killed. That had seen the `whole` files closed."""
+    def observe_remains(self, whole: Mapping[str, Version], known: Observation) -> Observation:
+        """Observes a folder whose own watch was killed. That had seen the `whole` files closed, and left `known`."""
         self._closed = dict(whole)
-        self._was_in_place = dict.fromkeys(in_place, self.clock())
+        self._was_in_place = dict.fromkeys(known.in_place, self.clock())
+        self._previous = replace(self._previous, rewritten=known.rewritten)
         return self.observe_end(Ending.KILLED)
 
     def _observe(self, *, has_ended: bool = False) -> Observation:
