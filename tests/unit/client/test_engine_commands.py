@@ -10,6 +10,7 @@ from mlops_infra.client.api import InfraError
 from mlops_infra.client.serving.engine_words import values_of
 from mlops_infra.client.serving.model_names import with_names
 from mlops_infra.pod.common.endpoint_labels import SERVES
+from mlops_infra.pod.serving.content import CONTENT
 
 LLAMA_8B = {
     "general.architecture": "llama",
@@ -172,6 +173,21 @@ def deployment(env, *words):
     program = {"env": [{"name": name, "value": text} for name, text in env.items()]}
     template = {"metadata": {"annotations": {SERVES: shlex.join(words)}}, "spec": {"containers": [program]}}
     return {"spec": {"template": template}}
+
+
+def test_a_failed_read_does_not_take_the_chosen_options_from_an_endpoint(hub, client):
+    def engine_after(env):
+        running = deployment(env, f"{MODEL}:a.gguf")
+        running["spec"]["template"]["metadata"]["annotations"][CONTENT] = "asked whole program"
+        hub.cuts = 1
+        return engine_of(client, f"{MODEL}:a.gguf", running=running)
+
+    hub.add({"a.gguf": gguf(LLAMA_8B)})
+    with pytest.raises(InfraError, match="cannot be read"):
+        engine_after({})
+    hub.cuts = 1
+    never_read = engine_of(client, f"{MODEL}:a.gguf").recipe
+    assert engine_after(never_read.env).recipe.command == never_read.command
 
 
 def test_vllm_answers_for_the_endpoints_name_and_for_earlier_ones(hub, client):

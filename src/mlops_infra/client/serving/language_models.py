@@ -16,10 +16,12 @@ from mlops_infra.client.serving.engine_words import has_option
 from mlops_infra.client.serving.llama_cpp import PROJECTOR_OPTIONS, LlamaCpp
 from mlops_infra.client.serving.model_files import MODELS, ModelFiles
 from mlops_infra.client.serving.vllm import can_split, path_on_vllm, with_vllm
-from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.pod.common.contract import Needs, Recipe, Settings
+from mlops_infra.pod.common.endpoint_labels import SERVES
 from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.serving.content import CONTENT
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, EXAMPLES, RERANK, TRANSCRIPTIONS
 
 ENGINE_PORT, HEALTH = 8080, "/health"
@@ -34,6 +36,8 @@ _TRANSFORMERS_FOR_ANY_NAME = (
 
 These names are not public, so run tests/lab/test_ml_language_models.py with each new version.
 """
+_UNREAD = "MLOPS_MODEL_SETTINGS_UNREAD"
+"""The variable of a version whose options were chosen without the model's settings."""
 _GIB = 2**30
 _NEEDS_LESS = ("--quantization", "--dtype", "--cpu-offload-gb", "-ngl", "--n-gpu-layers", "--cpu-moe", "--n-cpu-moe")
 """With these options of an engine, the size of the files says too little about the memory."""
@@ -91,6 +95,10 @@ def engine_for(  # noqa: PLR0917
     """
     _check_words(words)
     if why := files.facts.why_unread:
+        if running and _has_chosen_options(running["spec"]["template"]):
+            cause = "Without that file the new version would lose the options for tools, embeddings and several chats."
+            raise UnreachableError(why, cause=cause, remedy="Run this again, here or where the file can be read.")
+        recipe = replace(recipe, env=recipe.env | {_UNREAD: "1"})
         say(
             f"warning: {why} from this machine, so no options for tools, embeddings or several chats are chosen. "
             "Run this again where it can be read, or give the engine's options after --."
@@ -136,6 +144,13 @@ def engine_for(  # noqa: PLR0917
         tags={"mlops.command": shlex.join([files.address, *words])},
     )
     return Engine(recipe, f"{memory // 2**20}Mi", has_metrics=title != "transformers", path=path)
+
+
+def _has_chosen_options(template: Json) -> bool:
+    """Whether a version is a language model whose settings were read. Those of release 0.4 never were."""
+    annotations = template["metadata"]["annotations"]
+    variables = {variable["name"] for variable in template["spec"]["containers"][0].get("env", ())}
+    return CONTENT in annotations and is_language_model([annotations[SERVES]]) and _UNREAD not in variables
 
 
 def _check_words(words: Sequence[str]) -> None:
