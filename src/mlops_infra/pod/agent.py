@@ -54,7 +54,7 @@ from mlops_infra.pod.node_cache.source import digest_of_data
 from mlops_infra.pod.node_cache.weights import copy_weights
 from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
 from mlops_infra.pod.saving.watch import Ending
-from mlops_infra.pod.serving.content import digest_of_folder
+from mlops_infra.pod.serving.content import digest_of_files, digest_of_folder
 from mlops_infra.pod.serving.release import Release
 from mlops_infra.pod.snapshots.restore import fetch_code
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
@@ -155,19 +155,22 @@ class Agent:
         if self.recipe.resumes:
             keeping.note_code()
             keeping.restore(self.waiting, self.tracking)
+            # Not the run's id: another training may write the same model.
+            files += digest_of_files(CODE, keeping.restored_files)
         release = Release(rollout, self.job, self.tracking, self.waiting, self.log)
         urls = [url for url in self.recipe.data.values() if not weights or url != weights.url]
-        data = self.waiting.when_possible(lambda: digest_of_data(urls, os.environ))
+        data = self.waiting.when_possible(lambda: {url: digest_of_data(url, os.environ) for url in urls})
         if copies:
             self.waiting.when_possible(copies.keep_copy)
         try:
-            release.roll_out(self.installed or Installed({}), files + data, is_model=bool(self.recipe.model))
+            release.roll_out(self.installed or Installed({}), files, data, is_model=bool(self.recipe.model))
         except RunError as error:
             if self.installed and (advice := explain_packages(error.problem, self.recipe)):
                 error.remedy = advice.remedy
-            if copies:
-                copies.drop_rejected(deployment)
             raise
+        finally:
+            if copies:
+                copies.drop_unserved(deployment)
         if copies:
             copies.delete_displaced(deployment)
 

@@ -81,7 +81,7 @@ class Site:
         store_copy(self.bucket, name)
         stored.keep_copy()
         if is_rejected:
-            stored.drop_rejected(endpoint)
+            stored.drop_unserved(endpoint)
         else:
             earlier = self.kubernetes.get(f"deployments/{endpoint}", {}).get("urls", [])
             self.add(f"deployments/{endpoint}", [model(name).url, *earlier[:1]])
@@ -187,7 +187,7 @@ def test_only_a_replica_takes_cached_data_and_only_while_the_store_is_away(bucke
     for text in ("1", "2", "2"):
         bucket["x/a"] = text.encode()
         assert provide("s3://datasets/x") == {"a": text}
-        digests.add(source.digest_of_data(["s3://datasets/x"], {}))
+        digests.add(source.digest_of_data("s3://datasets/x", {}))
     assert len(digests) == 2
     bucket.failure = RequestError("", 503, "no quorum")
     assert provide("s3://datasets/x") == {"a": "2"}

@@ -14,6 +14,7 @@ from mlops_infra.pod.serving.content import Content
 from mlops_infra.pod.serving.switching import annotating, previous_of, switch
 
 PLAIN = Options(image="debian:12")
+WITH_DATA = replace(PLAIN, data=["s3://datasets/model:/model"], env={"AWS_ENDPOINT_URL": "http://127.0.0.1:1"})
 
 
 @pytest.fixture
@@ -41,7 +42,8 @@ def test_what_is_served_already_changes_nothing_and_keeps_the_way_back(platform,
 
 @pytest.mark.parametrize("what", ["nothing", "code", "secret", "data", "replicas", "memory", "archive"])
 def test_each_part_of_the_content_makes_a_new_version(platform, client, release, write, monkeypatch, what):
-    options = replace(PLAIN, secrets=["TOKEN"])
+    options = replace(WITH_DATA, secrets=["TOKEN"])
+    monkeypatch.setattr(agent, "digest_of_data", lambda *_: "objects")
     monkeypatch.setenv("TOKEN", "a")
     first = release(options=options)
     if what == "code":
@@ -73,11 +75,50 @@ def test_a_version_that_was_rolled_back_is_refused_until_it_is_named(client, rel
 
 
 def test_newer_packages_bring_a_withdrawn_version_back_only_if_the_packages_were_the_difference():
-    withdrawn = Content("b", "models:/m/2", "two", "monday")
-    tonight = Content("c", "models:/m/2", "two", "tuesday")
-    other_model = Content("a", "models:/m/1", "one", "sunday")
-    assert tonight.repeats(withdrawn, other_model) and tonight.repeats(Content("of 0.4", "models:/m/2"), other_model)
-    assert not tonight.repeats(withdrawn, Content("a", "models:/m/2", "two", "sunday"))
+    withdrawn = Content("b", "models:/m/2", "two", "monday", "models:/m/2")
+    tonight = Content("c", "models:/m/2", "two", "tuesday", "models:/m/2")
+    other_model = Content("a", "models:/m/1", "one", "sunday", "models:/m/1")
+    of_0_4 = Content("z", "models:/m/2", program="models:/m/2")
+    assert tonight.repeats(withdrawn, other_model) and tonight.repeats(of_0_4, other_model)
+    assert not tonight.repeats(withdrawn, Content("a", "models:/m/2", "two", "sunday", "models:/m/2"))
+
+
+def test_a_model_is_not_withdrawn_with_its_options():
+    plain = Content("a", "models:/m/1", "plain", "monday", "models:/m/1")
+    withdrawn = Content("b", "models:/m/1", "batches", "tuesday", "models:/m/1").withdrawn_for(plain)
+    assert not plain.repeats(withdrawn, Content("c", "models:/m/2", "plain 2", "friday", "models:/m/2"))
+
+
+def test_the_options_that_a_rollback_has_restored_do_not_bring_the_withdrawn_code_back(client, release):
+    release("good")
+    release("bad", replace(PLAIN, memory="2G"), keep=True)
+    client.rollback("shop")
+    assert "was rolled back" in release("bad", keep=True).reason
+    assert release("bad", replace(PLAIN, memory="4G")).state == "finished"
+
+
+def test_another_training_with_the_same_files_is_the_same_version(platform, client):
+    def night(model):
+        training = client.run(["sh", "-c", f"echo {model} >model"], PLAIN)
+        platform.run_pod(training)
+        run = client.serve(["server"], replace(SHOP, keep=True), PLAIN, resume=training.id)
+        platform.run_pod(run)
+        return client.wait(run)
+
+    good = night("good")
+    night("bad")
+    client.rollback("shop")
+    assert "was rolled back" in night("bad").reason
+    assert "nothing has changed" in str(client.logs(night("good")))
+    assert client.endpoint("shop").version == good.id
+
+
+def test_a_rollback_says_that_it_cannot_restore_overwritten_data(release, monkeypatch, capsys):
+    for objects in ("good", "bad"):
+        monkeypatch.setattr(agent, "digest_of_data", lambda *_, objects=objects: objects)
+        release(options=WITH_DATA)
+    assert mlops(["rollback", "shop"]) == 0
+    assert "the objects of s3://datasets/model have changed" in " ".join(capsys.readouterr().err.split())
 
 
 def test_a_rollback_restores_the_replicas_and_asks_before_it_drops_the_keys(platform, client, release, capsys):

@@ -9,9 +9,18 @@ from mlops_infra.client.serving.serving_objects import Serving
 from mlops_infra.pod.common.contract import Rollout
 from mlops_infra.pod.serving.content import digest_of_values
 
-_OF_RECIPE = ("command", "model", "folder", "resumes", "python", "image", "data", "env", "weights")
+_OF_RECIPE = ("command", "model", "folder", "python", "image", "data", "env", "weights")
 _OF_RESOURCES = ("gpus", "gpu_type", "cpus", "memory")
-_OF_THE_RELEASE = ("person", "trial", "replaces", "allows_slower", "options", "repeats", "start_timeout")
+_OF_THE_RELEASE = (
+    "person",
+    "trial",
+    "replaces",
+    "allows_slower",
+    "options",
+    "keeps_options",
+    "repeats",
+    "start_timeout",
+)
 """The fields of Serving that say how a version takes over, and not what it is."""
 
 
@@ -33,7 +42,14 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> 
     unknown = submission.id if _is_pulled_anew(recipe.image) else ""
     added = (settings.image, settings.gateway_image, settings.domain, settings.variables, settings.claims)
     circumstances = digest_of_values(added, serving.start_timeout, unknown)
-    return replace(rollout, asked=asked, circumstances=circumstances, repeats=serving.repeats)
+    return replace(
+        rollout,
+        asked=asked,
+        program=digest_of_values(fields["weights"] or recipe.command),
+        keeps_options=serving.keeps_options,
+        circumstances=circumstances,
+        repeats=serving.repeats,
+    )
 
 
 def _is_pulled_anew(image: str) -> bool:

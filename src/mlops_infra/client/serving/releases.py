@@ -123,8 +123,7 @@ class NewVersion:
             earlier.show_changes(lasting(endpoint, env_files.add_to(options)), say)
         options = env_files.add_to(options)
         kept_secrets.update(env_files.secrets)
-        endpoint = replace(endpoint, keep=False)
-        check_version(words, endpoint, "")
+        check_version(words, replace(endpoint, keep=False), "")
         _check_as_of(options, is_own=is_own)
         serving = _serving(session, name, endpoint, options, is_model=is_model(words))
         if has_one_node:
@@ -211,7 +210,7 @@ class NewVersion:
             if len(example) < _LONGEST_EXAMPLE:
                 path, body = "/invocations", f" -H 'Content-Type: application/json' -d {shlex.quote(example)}"
         if self.serving.model_name:
-            path, body = example_for_curl(self.serving.model_name, self.serving.model_path)
+            path, body = example_for_curl(name, self.serving.model_path)
         curl = "curl -sS" if self.serving.is_public else f"mlops key --header {name} | curl -sS -H @-"
         if session.tracking.server.ca_file:
             curl += f" --cacert {shlex.quote(str(ca_copy()))}"
@@ -341,6 +340,7 @@ def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Op
         hang_timeout=seconds_of(endpoint.value("hang_timeout"), "--hang-timeout"),
         replaces=endpoint.replace,
         allows_slower=endpoint.allow_slower,
+        keeps_options=endpoint.keep,
         repeats=endpoint.allow_repeat,
         options=lasting(endpoint, options),
     )

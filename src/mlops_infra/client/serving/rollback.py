@@ -18,7 +18,7 @@ from mlops_infra.client.serving.kept_options import Earlier
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
 from mlops_infra.pod.common.web import Json
-from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, withdrawing, withdrawn_from
+from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, changed_data, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.keys import DEFAULT_ENTRY, caller_of
 from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import (
@@ -50,10 +50,11 @@ def roll_back(
     """Serves the version from before the last release, or from before the one under way. A repetition only waits."""
     path, deployment = f"deployments/serve-{name}", deployment_named(session, name)
     target = to or _way_back(session, deployment, say)
-    _refuse_lost_keys(session, _template_of(deployment, target))
-    _check_changes(session, deployment, _template_of(deployment, target), say, public=public)
+    template = _template_of(deployment, target)
+    _refuse_lost_keys(session, template)
+    _check_changes(session, deployment, template, say, public=public)
     withdrawn = [*withdrawn_from(deployment), *_answering(session, name)]
-    withdrawn = [content for content in withdrawn if content.version != target]
+    withdrawn = [content.withdrawn_for(Content.of(template)) for content in withdrawn if content.version != target]
     # This comes first, so that a repetition after an interruption has the same target.
     session.api("PATCH", path, [annotating(ROLLED_BACK_TO, target), withdrawing(withdrawn, target)])
     stop_releases(session, name)
@@ -101,6 +102,11 @@ def _check_changes(
         say(f"this changes: {changes}")
     if _serves(present).startswith("models:") and _serves(present) != _serves(target):
         say(f"no alias in MLflow is moved. While one names {_serves(present)}, releasing it again is refused")
+    for url in changed_data(present, target):
+        say(
+            f"warning: the objects of {url} have changed since version {version} was released. A rollback does not "
+            "restore them, so its replicas get today's. Put the earlier ones back, and give new data a new address."
+        )
 
 
 def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) -> str:

@@ -76,6 +76,8 @@ class Serving:
     allows_slower: bool
     options: Json
     """What `--keep` reuses."""
+    keeps_options: bool = False
+    """Whether `--keep` is given."""
     repeats: str = ""
     """The version that `--allow-repeat` names."""
     hang_timeout: int = LONGEST_WAIT

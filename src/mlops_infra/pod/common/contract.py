@@ -373,6 +373,10 @@ class Rollout:
     """Whether the keys are older than this release, and so stay if it fails."""
     asked: str = ""
     """A digest of the command, the options and the secrets' values."""
+    program: str = ""
+    """A digest of the weights, or else of the command."""
+    keeps_options: bool = False
+    """Whether the options are taken from the served version."""
     circumstances: str = ""
     """A digest of what makes another version, although the user has asked for the same."""
     repeats: str = ""

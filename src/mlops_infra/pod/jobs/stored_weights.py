@@ -89,8 +89,8 @@ class StoredWeights:
             self._cleared_note = f"{_NOTES}/{_DROPPED}/{copy}"
             self._bucket.delete(self._cleared_note)
 
-    def drop_rejected(self, deployment: str) -> None:
-        """Undoes `keep_copy` after a failed release, unless the endpoint has the weights. Only reports a failure."""
+    def drop_unserved(self, deployment: str) -> None:
+        """Undoes `keep_copy` at a release's end, unless the endpoint has the weights. Only reports a failure."""
         if not (self._weights and self._cleared_note):
             return
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from mlops_infra.pod.common.folders import is_folder
 from mlops_infra.pod.common.job import RunError
@@ -37,17 +37,14 @@ class Source:
             raise RunError(f"{self.url} cannot be read: {error.message}", remedy) from None
 
 
-def digest_of_data(urls: Iterable[str], variables: Mapping[str, str]) -> str:
-    """Returns a digest that changes when an object behind these addresses is added, removed, renamed or changed.
+def digest_of_data(url: str, variables: Mapping[str, str]) -> str:
+    """Returns a digest that changes when an object behind this address is added, removed, renamed or changed.
 
     Raises RunError as `Source.files` does, and RequestError while the store is away.
     """
-    digest = hashlib.sha256()
-    for url in urls:
-        if is_folder(url):
-            continue  # Replicas read it as it is, so its files are no part of a version.
-        files = Source(url, variables, retry_seconds=60).files()
-        # Stores differ in the order of their listings.
-        listed = sorted((path, entry.etag, entry.size) for path, entry in files)
-        digest.update(json.dumps([url, listed]).encode())
-    return digest.hexdigest()
+    if is_folder(url):
+        return ""  # Replicas read it as it is, so its files are no part of a version.
+    files = Source(url, variables, retry_seconds=60).files()
+    # Stores differ in the order of their listings.
+    listed = sorted((path, entry.etag, entry.size) for path, entry in files)
+    return hashlib.sha256(json.dumps(listed).encode()).hexdigest()

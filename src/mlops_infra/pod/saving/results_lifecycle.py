@@ -126,6 +126,10 @@ class Keeping:
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
         tell_about(self._restored, earlier, self._code, origin.node, self._log.say)
 
+    @property
+    def restored_files(self) -> frozenset[str]:
+        return self._restored.files
+
     def _wait_for_keeper(self) -> None:
         """After a reboot this pod may start before the node keeper has found the folder of the earlier one."""
         for seconds in self._job.every(1):

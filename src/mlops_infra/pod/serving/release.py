@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import posixpath
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,7 +21,7 @@ from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.install.installation import Installed
 from mlops_infra.pod.serving.archives import COMPILED, IS_DAMAGED, pack
 from mlops_infra.pod.serving.canary import Comparison, Trial
-from mlops_infra.pod.serving.content import CONTENT, Content, digest_of_values, withdrawing, withdrawn_from
+from mlops_infra.pod.serving.content import CONTENT, DATA, Content, digest_of_values, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
 from mlops_infra.pod.serving.first_request import why_unanswered
 from mlops_infra.pod.serving.prefetch import has_fetched, prefer_nodes, prefetching
@@ -67,10 +68,12 @@ class Release:
         self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
         self.path, self.replicas = f"deployments/{self.name}", Replicas(job.api, self.name, job.id)
 
-    def roll_out(self, installed: Installed, files: str, *, is_model: bool) -> None:
-        """Raises RunError if the version is rejected. `files` is a digest of its code and its data."""
-        asked = digest_of_values(self.rollout.asked, files)
-        notes = {CONTENT: f"{asked} {digest_of_values(asked, self.rollout.circumstances, installed.packages)}"}
+    def roll_out(self, installed: Installed, files: str, data: Mapping[str, str], *, is_model: bool) -> None:
+        """Raises RunError if the version is rejected. `files` is a digest, and `data` has one for each address."""
+        asked = digest_of_values(self.rollout.asked, files, data)
+        whole = digest_of_values(asked, self.rollout.circumstances, installed.packages)
+        program = digest_of_values(self.rollout.program, files, data)
+        notes = {CONTENT: f"{asked} {whole} {program}", DATA: json.dumps(data)}
         variables = dict(installed.variables)
         if installed.base:
             notes[STORED_ENVIRONMENT] = installed.base.path
@@ -118,7 +121,7 @@ class Release:
                 f"To restart its replicas, add --allow-repeat {served.version}"
             )
             return False
-        same = [other.version for other in withdrawn_from(running) if own.repeats(other, served)]
+        same = [other.version for other in withdrawn_from(running) if self._repeats(other, served)]
         if same and self.rollout.repeats not in same:
             self._forget(self.template)
             raise RunError(
@@ -127,6 +130,9 @@ class Release:
                 f"Release another model or other code. To serve this one after all, add --allow-repeat {same[-1]}",
             )
         return True
+
+    def _repeats(self, withdrawn: Content, served: Content) -> bool:
+        return Content.of(self.template).repeats(withdrawn, served, keeps_options=self.rollout.keeps_options)
 
     def _is_intact(self, template: Json) -> bool:
         answers = ready_among(Replicas(self.job.api, self.name, version_of(template)).new()) > 0
@@ -147,10 +153,10 @@ class Release:
         if replaced is None:
             return
         dropped = _displaced_in(deployment)
-        withdrawn = [other for other in withdrawn_from(deployment) if not own.repeats(other, Content.of(replaced))]
+        withdrawn = [other for other in withdrawn_from(deployment) if not self._repeats(other, Content.of(replaced))]
         steps = [withdrawing(withdrawn), annotating(_DISPLACED, "")]
         is_equal = own.whole == Content.of(replaced).whole
-        if dropped and is_equal and Content.of(dropped) not in withdrawn:
+        if dropped and is_equal and version_of(dropped) not in {other.version for other in withdrawn}:
             if self.rollout.replaces or exclude_each_other(replaced, dropped):
                 dropped["metadata"]["annotations"][REPLACED] = own.version
             steps.append(annotating(PREVIOUS, json.dumps(dropped)))
