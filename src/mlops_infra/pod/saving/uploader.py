@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
@@ -14,6 +15,7 @@ from mlops_infra.pod.saving.allowance import Room, RoomWatch, room_for_run
 from mlops_infra.pod.saving.retention import EARLIER_SNAPSHOTS, kept_commits, settle
 from mlops_infra.pod.snapshots.generations import (
     LAST_ROUND,
+    LENT_MARK,
     attempt_of,
     copies_mark,
     done_mark,
@@ -34,6 +36,7 @@ _GARBAGE_SECONDS = 600
 """How long a pack stays after the last list that names it, for a `mlops pull` or a backup that has read that list."""
 _GARBAGE_BYTES = 256 * 2**20
 """Packs go sooner if they take this much more room than the snapshot itself."""
+_RUN_IS_DELETED = (403, 404)
 
 
 class MissingPacksError(Exception):
@@ -117,7 +120,8 @@ class Uploader:
         in_parallel(self._send_from_spool, sorted(unsent))
         if self._spool.origin.nodes > 1 and has_rounds(generation):
             self._store_once(copies_mark(self._spool.origin.nodes), b"")
-        if self.borrowed:
+        if self.borrowed and borrowed_name(self._rank) not in self.history.names:
+            self._mark_lenders()
             self._store_once(borrowed_name(self._rank), borrowed_to_bytes(self.borrowed))
         self._uncertain.update(snapshot.packs)
         self.history.store(self._rank, generation, snapshot)
@@ -178,6 +182,8 @@ class Uploader:
                 named.update(self.history.part(self._rank, generation).snapshot.packs)
             else:
                 self._tracking.delete(f"{self.history.folder}/{list_name(self._rank, generation)}")
+        if self._is_lent:
+            return
         unnamed = self._own_packs().keys() - named
         self._garbage = {digest: self._garbage.get(digest, time.monotonic()) for digest in unnamed}
         if is_short or is_last:
@@ -192,6 +198,19 @@ class Uploader:
     @property
     def has_old_garbage(self) -> bool:
         return any(time.monotonic() - since > _GARBAGE_SECONDS for since in self._garbage.values())
+
+    @property
+    def _is_lent(self) -> bool:
+        """Whether the run was resumed while its node was down. Only the platform's timer knows which packs can go."""
+        return LENT_MARK in self.history.names
+
+    def _mark_lenders(self) -> None:
+        for folder in set(map(posixpath.dirname, self.borrowed.values())):
+            try:
+                self._tracking.upload(f"{folder}/{LENT_MARK}", b"")
+            except RequestError as error:
+                if error.status not in _RUN_IS_DELETED:
+                    raise
 
     def _due_garbage(self, wanted: Collection[str]) -> list[str]:
         own = self._own_packs()
@@ -212,6 +231,8 @@ class Uploader:
             for generation in generations(self.history.names)[copy.rank]:
                 if generation < copy.generation:
                     self._tracking.delete(f"{self.history.folder}/{list_name(copy.rank, generation)}")
+            if self._is_lent:
+                continue
             stored = self._own_packs() if copy.rank == self._rank else self._tracking.entries(copy.packs_folder)
             unnamed = stored.keys() - copy.snapshot.packs.keys()
             in_parallel(self._tracking.delete, [f"{copy.packs_folder}/{digest}" for digest in unnamed])
@@ -237,9 +258,9 @@ class Uploader:
         try:
             return self._tracking.entries(folder)
         except RequestError as error:
-            if error.status not in (403, 404):
+            if error.status not in _RUN_IS_DELETED:
                 raise
-            return ()  # MLflow has deleted that run, so this one uploads its own packs.
+            return ()  # This run uploads its own packs instead.
 
     def _send_from_spool(self, digest: str) -> None:
         self.before_each()

@@ -3,6 +3,7 @@
     RANK-GENERATION.json.gz    one copy's part of a snapshot
     copies-COUNT               an empty mark: a generation counts only when this many copies have stored their part
     done-RANK-GENERATION       an empty mark: this copy has succeeded, and its last list is its part from then on
+    lent                       an empty mark: another run shares packs of this one
 
 A generation is the number of the run's attempt, followed by eight digits for the round. Release 0.4 had no rounds and
 no marks. Its readers take the highest generation of each rank, and ignore the marks.
@@ -21,6 +22,7 @@ LAST_ROUND = _ROUNDS - 2
 """The round of the list that a copy stores after its program has ended."""
 AGREED_ROUND = _ROUNDS - 1
 """The round of the last lists once more, after what is unfinished in one copy has been set aside in all."""
+LENT_MARK = "lent"
 _LIST_NAME = re.compile(r"(\d+)-(\d+)\.json\.gz")
 _COPIES = re.compile(r"copies-(\d{1,4})")
 _DONE = re.compile(r"done-(\d+)-(\d+)")

@@ -10,7 +10,7 @@ from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS
 
 _RECIPE = "mlops.json"
-_IN_SNAPSHOTS = r"\d+-\d+\.json\.gz|packs-\d+/[0-9a-f]{64}|borrowed-\d+\.json|copies-\d+|done-\d+-\d+"
+_IN_SNAPSHOTS = r"\d+-\d+\.json\.gz|packs-\d+/[0-9a-f]{64}|borrowed-\d+\.json|copies-\d+|done-\d+-\d+|lent"
 _ALWAYS = re.compile(
     r"[0-9]+/(code|versions|clients)(/.*)?"
     rf"|[0-9]+/[^/]+/artifacts/({re.escape(_RECIPE)}|{SNAPSHOTS}/({_IN_SNAPSHOTS}))(/.*)?",

@@ -66,7 +66,7 @@ def delete_except_lent(bucket: Bucket, path: str) -> None:
     """Deletes an object, or all in a folder but the packs that other runs share. Raises FormatError."""
     path = path.rstrip("/")
     if PACK.fullmatch(path):
-        # A pod deletes its replaced packs one by one, and no run resumes one that has not ended.
+        # A pod deletes its replaced packs one by one, and none once its run is marked as lent.
         bucket.delete([path])
         return
     found = [item.path for item in bucket.starting_with(path) if f"{item.path}/".startswith(f"{path}/")]
