@@ -1,5 +1,6 @@
 """The node keeper saves the folder of an ended pod. The files are real; the store and the API are stand-ins."""
 
+import errno
 import gzip
 import json
 import os
@@ -11,8 +12,9 @@ from types import SimpleNamespace
 import pytest
 from stand_in_store import ARTIFACTS, AWAY, FULL, StandInApi, contents, keep
 
+from mlops_infra.pod.common.contract import Earlier
 from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, SHARE_IS_USED_UP, ask_to_discard, read_notes
-from mlops_infra.pod.saving import rescue
+from mlops_infra.pod.saving import left_folder, rescue
 from mlops_infra.pod.saving.left_spools import LeftSpools
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.history import last_snapshots
@@ -271,3 +273,48 @@ def test_the_keeper_ignores_the_fields_of_a_later_client(pod, new_pod, store):
         gzip.compress(gzip.decompress(file.read_bytes()).replace(b'"latest": {', b'"a": 1, "latest": {"b": 2,'))
     )
     assert not keep(pod.node, store) and new_pod().files() == {"outputs/a": "1"}
+
+
+def test_a_node_that_returns_late_spares_what_a_resumed_run_shares(pod, new_pod, store):
+    resumed = "2/next/artifacts"
+    first = os.urandom(2 * MIB)
+    pod.write({"outputs/best.pt": first})
+    pod.wait(20)
+    pod.write({"outputs/best.pt": os.urandom(2 * MIB)})
+    pod.hand_over()
+    new_pod(artifacts=resumed, earlier=Earlier("a1", ARTIFACTS, "outputs")).finish()
+    keep(pod.node, store)
+    assert stored(store).is_last
+    assert new_pod(artifacts=resumed).files() == {"outputs/best.pt": first.decode("latin-1")}
+
+
+@pytest.mark.parametrize("recovers", [True, False])
+def test_a_file_that_the_keeper_cannot_read_at_once_stays(pod, store, monkeypatch, recovers):
+    def fail(_):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    pod.write({"outputs/final.pt": os.urandom(2 * MIB)})
+    pod.hand_over()
+    monkeypatch.setattr(left_folder, "open_for_reading", fail)
+    api = keep(pod.node, store)
+    (note,) = read_notes(api)
+    assert "cannot read" in note.why and not note.is_lost and (pod.top / "outputs/final.pt").exists()
+    if recovers:
+        monkeypatch.undo()
+    else:
+        ask_to_discard(api, note.origin.pod)
+    keep(pod.node, store, api)
+    assert ("outputs/final.pt" in stored(store).entries) == recovers
+    assert status(store) == ["FINISHED" if recovers else "FAILED"]
+
+
+def test_the_save_limit_keeps_a_saved_checkpoint_whose_successor_exceeds_it(new_pod, store):
+    pod = new_pod(limit=3 * MIB)
+    pod.write({"ck/checkpoint-1/w": os.urandom(2 * MIB), "notes-1": "1"})
+    pod.wait(80)
+    pod.write({"ck/checkpoint-2/w": os.urandom(4 * MIB)})
+    for name in ("ck/checkpoint-1", "notes-1"):
+        remove(pod.top / name)
+    pod.wait(80)
+    pod.finish()
+    assert list(new_pod().files()) == ["ck/checkpoint-1/w"] and list(stored(store).left_out) == ["ck/checkpoint-2"]

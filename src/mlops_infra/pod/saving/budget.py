@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.saving.scan import Version
+from mlops_infra.pod.saving.set_aside import form_of
 from mlops_infra.pod.snapshots.snapshot import FOLDER, Entry, is_below, is_inside
 
 _MOST_CHOICES = 100
@@ -39,6 +40,18 @@ def within_limit(
     """Returns what `--save-limit` allows, and by path why the rest is left out. What is saved already comes first."""
     if counted_size(entries, outputs) <= limit:
         return dict(entries), {}
+    kept, reasons = _saved_ones_first(entries, saved, outputs, limit)
+    # The program has deleted a saved checkpoint for one that is left out.
+    emptied = {form_of(path) for path in reasons} - {form_of(path) for path in kept}
+    if replaced := {path for path in saved.keys() - entries.keys() if form_of(path) in emptied}:
+        earlier = {path: entry for path, entry in saved.items() if is_below(path, replaced)}
+        return _saved_ones_first({**entries, **earlier}, saved, outputs, limit)
+    return kept, reasons
+
+
+def _saved_ones_first(
+    entries: Mapping[str, Entry | Version], saved: Mapping[str, Entry], outputs: str, limit: int
+) -> tuple[dict[str, Entry | Version], dict[str, str]]:
     kept = {path: entry for path, entry in entries.items() if path in saved and saved[path].kind == entry.kind}
     new = {path: entry for path, entry in entries.items() if path not in kept}
     room = limit - counted_size(kept, outputs)

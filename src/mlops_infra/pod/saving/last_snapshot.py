@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -9,7 +11,7 @@ from dataclasses import replace
 from mlops_infra.pod.common.notes import NoRoomError
 from mlops_infra.pod.common.web import unavailable
 from mlops_infra.pod.saving.handover import Remains, forget_folder, write_remains, write_state
-from mlops_infra.pod.saving.results import Results
+from mlops_infra.pod.saving.results import Draft, Results
 from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.uploader import MissingPacksError
@@ -18,6 +20,9 @@ from mlops_infra.pod.snapshots.files import is_log
 from mlops_infra.pod.snapshots.generations import LAST_ROUND, attempt_of, generation_of
 from mlops_infra.pod.snapshots.snapshot import Snapshot
 from mlops_infra.pod.snapshots.spool import write_file
+
+_MAY_PASS = frozenset(map(os.strerror, (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO)))
+"""The errors of a read that another attempt may not have."""
 
 
 class LastSnapshot:
@@ -52,7 +57,7 @@ class LastSnapshot:
         return size + sum(self.results.spool.packs().values())
 
     def store(self, *, gives_up: bool = False) -> dict[str, str]:
-        """Commits it, and returns by path why files are lost. Raises RequestError while any have to wait.
+        """Commits it, and returns by path why files are lost. Raises RequestError or OSError while any wait.
 
         If it `gives_up`, those that do not fit are lost instead.
         """
@@ -96,7 +101,8 @@ class LastSnapshot:
             with suppress(OSError):
                 spool.set_origin(replace(spool.origin, generation=self._generation))
                 write_file(spool.list_file, snapshot.to_bytes())
-        waits = bool(draft.waiting) and not gives_up
+        read_error = self._passing_read_error(draft)
+        waits = bool(draft.waiting or read_error) and not gives_up
         # A part that lacks files must not complete the snapshot of all copies.
         if snapshot != self._stored and (is_alone or not waits):
             results.commit(self._generation, snapshot)
@@ -104,8 +110,18 @@ class LastSnapshot:
         if waits:
             # Otherwise a restarted keeper would ask for room for what is stored already.
             write_state(results, self.remains.seen)
+            if read_error:
+                raise OSError(read_error)
             raise NoRoomError(draft.obstacle)
         return snapshot
+
+    def _passing_read_error(self, draft: Draft) -> str:
+        """Returns why a file that the node keeper can read again was not copied, or nothing."""
+        if self.results.copier.folder_stays:
+            for path, why in draft.lost.items():
+                if why in _MAY_PASS and path not in self.remains.seen.scan.unreadable:
+                    return f"{path!r}: {why}"
+        return ""
 
     def _with_notes_for_peers(self, snapshot: Snapshot) -> Snapshot:
         seen = self.remains.seen
