@@ -1,5 +1,8 @@
 """A team's quota: a run exceeds it, its files wait and hold their node, and freeing room saves them."""
 
+import hashlib
+import re
+
 import pytest
 from platform_lab import wait_for
 from workbench_site import Member
@@ -70,6 +73,22 @@ def test_files_beyond_the_quota_wait_and_hold_their_node_until_room_is_freed(lab
     assert [file.stat().st_size for file in ada.folder.rglob("weights")] == [40 * MIB]
     assert "--allow-result-loss" not in lab.run("--lab", "workers", "remove", node).stderr
     ada("rm", "--yes", second)
+    until_left(ada, 60, 64)
+
+
+def test_a_run_makes_room_for_its_last_checkpoint_by_giving_up_the_earlier_one(ada):
+    save = f"head -c {40 * MIB} /dev/urandom >outputs/weights; sha256sum outputs/weights"
+    id_ = ada.json("run", "--detach", f"{save}; until [ -e /tmp/go ]; do sleep 1; done; {save}")["id"]
+    until_left(ada, 20, 24)
+    ada.lab.kubectl(f"-n small exec job/run-{id_} -c program -- touch /tmp/go")
+    waited = ada("logs", "--follow", id_, rc=1)
+    assert f"mlops rm {id_} PATH" in " ".join(waited.stderr.split()), waited
+    wait_for(lambda: not ada("rm", "--yes", id_, "weights", rc=None).returncode, 60, 4)
+    wait_for(lambda: not ada.json("ps")["runs"], 240, 4)
+    (file,) = ada.json("pull", id_)["files"]
+    last = re.findall(r"[0-9a-f]{64}", waited.stdout)[1]
+    assert hashlib.sha256((ada.folder / file).read_bytes()).hexdigest() == last
+    ada("rm", "--yes", id_)
     until_left(ada, 60, 64)
 
 

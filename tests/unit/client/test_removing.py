@@ -134,3 +134,13 @@ def test_a_schedule_keeps_its_last_runs_the_last_good_one_and_what_is_needed(pla
     leave_on_node(platform, runs[3], notes.STORE_IS_FULL)
     assert kept_after(0) == [3, 4, 5]
     assert not retention.outdated_runs(platform.mlflow.runs, "another CronJob with its name", 1)
+
+
+@pytest.mark.parametrize("why", [notes.QUOTA_IS_USED_UP, ""])
+def test_an_ended_run_that_waits_for_room_can_give_up_an_earlier_file(platform, client, why):
+    end_runs(platform, then=lambda run: leave_on_node(platform, run, why))
+    run = client.run(["true"], PLAIN)
+    with pytest.raises(InfraError, match="not saved yet"):
+        client.remove_files(run, [] if why else ["a"])
+    if why:
+        assert client.remove_files(run, ["a"]).names == ["a"]

@@ -72,6 +72,9 @@ class Removal:
         tracking = self._session.tracking
         models = models_in_outputs(tracking)
         needs = _needs_in_workspace(self._session)
+        if self._paths:
+            # Its own earlier checkpoint may be what keeps the last files of an ended run waiting.
+            needs = [need for need in needs if not (need.lacks_room and need.name == self.run.id)]
         for run in (self.run, *self._runs):
             _refuse_if_needed(run, needs)
             if run.run in models:
@@ -121,7 +124,10 @@ def _refuse_if_needed(run: Run, needs: Sequence[Need]) -> None:
     if need.kind == "schedule":
         remedy = f"To remove the schedule: mlops stop {need.name}"
     elif need.lacks_room:
-        remedy = f"Free space elsewhere, or discard its unsaved files: mlops rm {need.name} --unsaved"
+        remedy = (
+            f"Free space elsewhere, or with `mlops rm {need.name} PATH`. "
+            f"To discard its unsaved files: mlops rm {need.name} --unsaved"
+        )
     if need.name == run.id:
         raise InfraError(f"{run.id} has not ended, or its last files are not saved yet", remedy=remedy)
     raise InfraError(f"The {need.kind} {need.name} needs the files of {run.id}", remedy=remedy)

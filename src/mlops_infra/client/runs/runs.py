@@ -135,6 +135,7 @@ def remedy_for(note: Note) -> str:
         return "`mlops ps` lists it until they are saved."
     remedy = "They are saved once there is space: `mlops usage` lists the largest runs, and `mlops rm ID` frees theirs."
     if note.until:
+        remedy += f" `mlops rm {note.origin.id} PATH` frees an earlier checkpoint of this run."
         remedy += f" To discard them: mlops rm {note.origin.id} --unsaved"
     return remedy
 
