@@ -62,3 +62,9 @@ def test_a_pattern_in_an_unknown_encoding_is_refused(write):
 
 def test_a_key_in_utf_16_stays_here(write):
     assert not read_tree(write({"grant": f"client-key-data: {'A' * 64}".encode("utf-16")})).files
+
+
+@in_each_encoding
+@pytest.mark.parametrize("name", ["pyproject.toml", "libs/a/pyproject.toml", "uv.lock"])
+def test_the_files_of_uv_are_sent_as_utf_8(write, encoding, name):
+    assert read_tree(write({name: 'name = "größe"\n'.encode(encoding)})).files[name] == 'name = "größe"\n'.encode()

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from mlops_infra.client.project.windows_files import SHELL_SUFFIXES, for_linux, may_be_script
+from mlops_infra.client.project.windows_files import SHELL_SUFFIXES, for_linux, may_need_mending
 
 _KEPT_IN_MEMORY = 128 * 2**20
 """So many bytes are read only once, so a file that changes meanwhile is sent as it was."""
@@ -64,8 +64,8 @@ class Files(Mapping[str, bytes]):
         del self._statuses[name]
 
     def mend_script(self, name: str) -> None:
-        """Lets a script that was saved on Windows have the content that Linux needs. The file stays as it is."""
-        if not (stat.S_ISREG(self._statuses[name].st_mode) and may_be_script(name, self.size_of(name))):
+        """Lets a script or a file of uv from Windows have the content that a run needs. The file stays as it is."""
+        if not (stat.S_ISREG(self._statuses[name].st_mode) and may_need_mending(name, self.size_of(name))):
             return
         whole = [Part(name, 0, self.size_of(name))]
         if self.remembered("windows", whole, lambda content: for_linux(name, content) != content):
