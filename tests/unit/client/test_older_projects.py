@@ -92,3 +92,29 @@ def test_the_lock_of_pixi_counts_as_one(plan):
     lock = "environments: {default: {packages: {linux-64: [{conda: /c-1-h1_0.conda}, {pypi: /a-1.tar.gz}]}}}"
     files = {"pixi.toml": '[dependencies]\nc = "*"\n[pypi-dependencies]\na = "*"', "pixi.lock": lock}
     assert "no lock file" not in plan(files, OLD)[1]
+
+
+PROJECT = '[project]\nname = "a"\n'
+FLASH = f'{PROJECT}dependencies = ["flash-attn"]\n'
+OPTIONAL = f'{PROJECT}optional-dependencies = {{train = ["flash-attn"], all = ["a[train]"]}}\n'
+UV_LOCK = '[[package]]\nname = "flash-attn"\nversion = "2.7.4"\n'
+SETUP = "from setuptools import setup\nNEEDED = ['flash-attn']\n"
+
+
+@pytest.mark.parametrize(
+    ("files", "more", "is_named"),
+    [
+        ({"pyproject.toml": FLASH, "uv.lock": UV_LOCK}, [], True),
+        ({"pyproject.toml": OPTIONAL}, [".[train]"], True),
+        ({"pyproject.toml": OPTIONAL, "uv.lock": UV_LOCK}, [".[all]"], True),
+        ({"pyproject.toml": f'{PROJECT}[dependency-groups]\ngpu = ["flash-attn"]'}, [".[gpu]"], True),
+        ({"setup.py": f"{SETUP}setup(install_requires=['flash-attn>=2'])"}, [], True),
+        ({"setup.py": f"{SETUP}setup(install_requires=NEEDED)"}, [], True),
+        ({"setup.py": f"{SETUP}setup(extras_require={{'train': NEEDED}})"}, [".[train]"], True),
+        ({"setup.py": f"{SETUP}setup(extras_require={{'train': NEEDED}})"}, [], False),
+        ({"pyproject.toml": OPTIONAL, "uv.lock": UV_LOCK}, [], False),
+        ({"pyproject.toml": f'{FLASH}[tool.uv.sources]\nflash_attn.url = "a.whl"', "uv.lock": UV_LOCK}, [], False),
+    ],
+)
+def test_nvcc_is_named_wherever_the_package_is_asked_for(plan, files, more, is_named):
+    assert ("flash-attn may need nvcc" in plan(files, more=more)[1]) == is_named

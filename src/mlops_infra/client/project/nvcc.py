@@ -9,7 +9,8 @@ from pathlib import PurePosixPath
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from mlops_infra.client.project.files import lenient_text_of
+from mlops_infra.client.project.declared import declared_lines, project_folder
+from mlops_infra.client.project.files import lenient_text_of, table_of, tool
 from mlops_infra.client.project.requirements import parsed
 from mlops_infra.client.project.sources import Source
 from mlops_infra.client.project.tree import Tree
@@ -37,8 +38,9 @@ _CUDA_OF_TORCH = (
 def name_nvcc(tree: Tree, source: Source, needs: Needs, say: Callable[[str], None]) -> None:
     if re.search(r"cuda-(nvcc|toolkit|compiler)|cudatoolkit-dev|\bcuda(?![\w-])", " ".join(needs.conda)):
         return
-    lines = [*source.lines, *needs.packages]
-    names = [*_compiled_among(lines, needs), *_own_extensions(tree, [*lines, *needs.local], needs.folder)]
+    lines = [*source.lines, *declared_lines(tree, needs), *needs.packages]
+    names = [name for name in _compiled_among(lines, needs) if not _has_own_wheels(tree, needs, name)]
+    names += _own_extensions(tree, [*lines, *needs.local], needs.folder)
     if names:
         cuda = _cuda_of(list(parsed([*lines, *versions_in(source.lock)])), needs)
         say(f"{some_of(dict.fromkeys(names))} may need nvcc, which the image lacks. To get it, {way_to_nvcc(cuda)}")
@@ -50,6 +52,15 @@ def _compiled_among(lines: Sequence[str], needs: Needs) -> list[str]:
     if not any(line.startswith(("-f", "--find-links")) for line in needs.indexes):
         names += (canonicalize_name(requirement.name) for requirement in parsed(lines) if not requirement.url)
     return list(filter(_COMPILED.fullmatch, names))
+
+
+def _has_own_wheels(tree: Tree, needs: Needs, name: str) -> bool:
+    """Whether the settings of uv take a package from a place that is likely to have it built."""
+    if needs.source not in ("uv.lock", "pyproject.toml"):
+        return False
+    uv = tool(table_of(tree, project_folder(tree, needs) / "pyproject.toml"), "uv")
+    sources = [source for package, source in uv.get("sources", {}).items() if canonicalize_name(package) == name]
+    return "find-links" in uv or bool(re.search(r"\.whl|'index'", str(sources)))
 
 
 def _own_extensions(tree: Tree, lines: Sequence[str], folder: str) -> list[str]:
