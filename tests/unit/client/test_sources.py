@@ -192,3 +192,32 @@ def test_other_instructions_are_named(name):
 def test_a_script_that_the_command_starts_installs_its_packages_itself():
     files = {"install.sh": "pip install a", "all.sh": "bash install.sh"}
     assert source_of(files, command="bash all.sh a").passed_over == []
+
+
+@pytest.mark.parametrize(
+    ("files", "end"),
+    [
+        ({LIST: "b", "requirements-train.txt": "a"}, "add --with requirements-train.txt"),
+        ({LIST: "b", "requirements/train.txt": "a  # why"}, "add --with requirements/train.txt"),
+        ({LIST: "b", "requirements-gpu.txt": "torch"}, "add --with requirements-gpu.txt"),
+        ({LIST: "b", "Pipfile": '[packages]\na = "==1"\nc = "*"'}, "add --with a==1"),
+        ({"environment.yml": "dependencies: [b]", "requirements-train.txt": "a==1\nc"}, "add --with a==1"),
+    ],
+)
+def test_a_second_list_with_an_imported_package_is_named(files, end):
+    (notice,) = source_of({"train.py": "import a, torch", **files}).passed_over
+    assert notice.endswith(end)
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {LIST: "b", "requirements-train.txt": "b\nc", "Pipfile": "not TOML"},
+        {LIST: "b", "requirements-dev.txt": "a", "requirements-lock.txt": "a==1", f"other/{LIST}": "a"},
+        {LIST: "lightning", "requirements-gpu.txt": "torch"},
+        {"setup.py": "import setuptools\nsetup(install_requires=read('reqs/base.txt'))", "reqs/base.txt": "a"},
+        {"environment.yml": "dependencies: [pytorch, a-base]", "requirements-pip.txt": "a\ntorch"},
+    ],
+)
+def test_a_second_list_that_is_not_missed_is_not_named(files):
+    assert source_of({"train.py": "import a, torch", **files}).passed_over == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
+import tomllib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -15,8 +16,9 @@ from packaging.utils import canonicalize_name
 
 from mlops_infra.client.project import requirements, uv_project
 from mlops_infra.client.project.conda_files import conda_file_in, is_conda_file
+from mlops_infra.client.project.declared import declared_lines
 from mlops_infra.client.project.files import lenient_text_of, scripts_among, table_of, tool, upwards
-from mlops_infra.client.project.imports import imports_of
+from mlops_infra.client.project.imports import Imports, imports_of
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.providers import package_of
@@ -29,9 +31,16 @@ _README = re.compile(r"(?i)(^|/)(readme|install)(\.md|\.rst|\.txt)?$")
 _SETUP_SCRIPT = re.compile(r"(^|/)(install|setup)[\w-]*\.sh$")
 _FOR_DEVELOPERS = re.compile(r"(?i)(?<![a-z])(dev(elop(ment)?)?|test(s|ing)?|docs?|lint|quality|style|typing)(?![a-z])")
 _FOR_ANOTHER_SYSTEM = re.compile(r"(?i)(?<![a-z])(mac(os)?|osx|darwin|win(dows)?)(?![a-z])")
+_OF_ALL_VERSIONS = re.compile(r"(?i)lock|freeze|frozen|pinned|constraints")
+"""Such a list also has the packages that others bring along."""
+_BRINGS_TORCH = re.compile(
+    r".*torch.*|lightning|accelerate|peft|trl|timm|ultralytics|fastai|vllm|deepspeed|sentence-transformers|monai|kornia"
+    r"|stable-baselines3|bitsandbytes|xformers|openai-whisper|unsloth"
+)
 _INSTALLATION = re.compile(r"(?m)\bpip3? +install +([^`\n]*)")
 _TAKES_A_VALUE = re.compile(r"-[rcifptC]|--(.*-(url|host|binary|strategy)|requirement|constraint|find-links|timeout)")
 _INSTALLERS = {"pip", "setuptools", "wheel", "uv", "poetry", "pipenv", "pdm", "python"}
+_OF_A_PACKAGE = ("pyproject.toml", "setup.py", "setup.cfg")
 _MOST_FILES = 3
 _EXPORTS = {
     "Pipfile": "pipenv requirements >requirements.txt",
@@ -61,7 +70,13 @@ class OtherSources:
     """Whether the file in use names any. Then only what the command is likely to miss is named."""
 
     def notices(self) -> list[str]:
-        return [*self._about_files(), *self._about_other_formats(), *self._about_extras(), *self._about_instructions()]
+        return [
+            *self._about_files(),
+            *self._about_other_formats(),
+            *self._about_missed_packages(),
+            *self._about_extras(),
+            *self._about_instructions(),
+        ]
 
     @cached_property
     def _folder(self) -> PurePosixPath:
@@ -77,11 +92,16 @@ class OtherSources:
         table = table_of(self.tree, self._folder / "pyproject.toml")
         own_name = (tool(table, "poetry") | table.get("project", {})).get("name", "")
         texts = [self.declared, own_name, *self.needs.packages, *self.needs.conda]
+        texts += declared_lines(self.tree, self.needs)
         if self.needs.local:
             texts += (lenient_text_of(self.tree, self._folder / name) for name in ("setup.py", "setup.cfg"))
         names = {str(canonicalize_name(word)) for word in re.findall(r"[\w.-]+", " ".join(texts))}
         if "pytorch" in names:
             names.add("torch")
+        if self.needs.conda:
+            names |= {name.removesuffix("-base") for name in names}
+            if names & {"opencv", "py-opencv"}:
+                names.add(package_of("cv2"))
         return names | _INSTALLERS
 
     def _as_typed(self, path: PurePosixPath | str) -> str:
@@ -111,6 +131,7 @@ class OtherSources:
             yield file
         if self.has_packages:
             yield from self._lists_in_the_readme()
+            yield from (path for path in self._further_lists() if self._missed_in(path))
             return
         for name in sorted(tree.files, key=lambda name: name.count("/")):
             if _LIST.search(name) or (_OF_CONDA.search(name) and is_conda_file(tree, PurePosixPath(name))):
@@ -123,6 +144,43 @@ class OtherSources:
                     lines = lenient_text_of(self.tree, self._folder / name).splitlines()
                     if self._wanted(self._lacking(line.partition("#")[0] for line in lines)):
                         yield self._folder / name
+
+    def _further_lists(self) -> list[PurePosixPath]:
+        """Returns the lists such as requirements-train.txt and requirements/train.txt."""
+        if self.needs.source in ("setup.py", "pyproject.toml"):
+            texts = (lenient_text_of(self.tree, self._folder / name) for name in _OF_A_PACKAGE)
+            if re.search(r"(?i)(requirements?|\breqs)\S*\.(txt|in)\b", " ".join(texts)):
+                return []  # Only the build knows which of them it reads.
+        places = {folder / below for folder in self._searched for below in (".", "requirements", "reqs")}
+        for_others = (_FOR_DEVELOPERS, _FOR_ANOTHER_SYSTEM, _OF_ALL_VERSIONS)
+        return [path for path in self._named(_LIST, places) if not any(kind.search(path.name) for kind in for_others)]
+
+    def _missed_in(self, path: PurePosixPath) -> list[str]:
+        """Returns the requirements in a list or a Pipfile that the command uses, and that are not asked for."""
+        text = lenient_text_of(self.tree, path)
+        if path.name == "Pipfile":
+            lacking = self._lacking(_lines_of_pipfile(text))
+        else:
+            lacking = self._lacking(line.partition("#")[0] for line in text.splitlines())
+        missed = self._wanted(lacking)
+        # It is often kept in a list of its own, with a build for GPUs.
+        needs_torch = "torch" in lacking and "torch" in self._imports.certain
+        if needs_torch and not any(map(_BRINGS_TORCH.fullmatch, self._installed)):
+            missed["torch"] = lacking["torch"]
+        return list(missed.values())
+
+    def _about_missed_packages(self) -> Iterator[str]:
+        """Yields a notice for each file that cannot be added as a whole, and has what the run may miss."""
+        if not self.has_packages:
+            return
+        paths = [folder / "Pipfile" for folder in self._searched]
+        if self.needs.conda:
+            # With one of pip's files in --with, that of conda would be passed over.
+            paths += self._further_lists()
+        for path in paths:
+            if lines := self._missed_in(path):
+                options = " ".join(f"--with {shlex.quote(line)}" for line in lines)
+                yield f"{self._as_typed(path)} has packages that the run may lack. To get them, add {options}"
 
     def _about_other_formats(self) -> Iterator[str]:
         paths = (folder / name for folder in self._searched for name in _EXPORTS)
@@ -139,8 +197,7 @@ class OtherSources:
     def _about_extras(self) -> Iterator[str]:
         if any(map(uv_project.is_choice, self.more)) or any(".[" in line for line in self.needs.packages):
             return
-        files = ("pyproject.toml", "setup.py", "setup.cfg")
-        defined = "\n".join(lenient_text_of(self.tree, self._folder / name) for name in files)
+        defined = "\n".join(lenient_text_of(self.tree, self._folder / name) for name in _OF_A_PACKAGE)
         for readme in self._named(_README, [self._folder]):
             text = lenient_text_of(self.tree, readme)
             written = re.findall(r"""pip3? +install .*?(?<![\w./])\.["']?\[([\w, -]+)\]""", text)
@@ -196,18 +253,35 @@ class OtherSources:
         return any(str(path) in self.tree.files for path in paths)
 
     @cached_property
+    def _imports(self) -> Imports:
+        return imports_of(self.tree, scripts_among(self.tree, self.words, ".py"))
+
+    @cached_property
     def _used(self) -> set[str]:
         """The packages that the command names, as in `--env crafter`, or that its scripts import."""
-        imports = imports_of(self.tree, scripts_among(self.tree, self.words, ".py"))
         names = [word.rpartition("=")[2] for word in self.words if not self._is_own_module(word)]
-        names += map(package_of, imports.certain)
+        names += map(package_of, self._imports.certain)
         if not self.has_packages:
-            names += map(package_of, imports.possible)
+            names += map(package_of, self._imports.possible)
         used = {str(canonicalize_name(name)) for name in names}
         if self.has_packages:
             # Nearly any list of packages brings these along.
             used -= {"numpy", "torch"}
         return used
+
+
+def _lines_of_pipfile(text: str) -> Iterator[str]:
+    """Yields the packages of a Pipfile that come from an index, as lines of a requirements.txt."""
+    try:
+        packages = dict(tomllib.loads(text).get("packages", {}))
+    except (TypeError, ValueError):
+        return  # The run does not depend on this file.
+    for name, given in packages.items():
+        version = given.get("version") if isinstance(given, dict) else given
+        if version == "*":
+            yield name
+        elif version:
+            yield f"{name}{version}"
 
 
 def _arguments_of_pip(tree: Tree, path: PurePosixPath) -> Iterator[tuple[str, str]]:
