@@ -114,3 +114,37 @@ def test_a_tool_among_the_requirements_is_not_named(said, write):
     write({"requirements.txt": "poetry==2.1\ndocker"})
     (notice,) = said("poetry run a\ndocker run a", needs=Needs(source="requirements.txt"))
     assert "calls docker" in notice
+
+
+@pytest.mark.parametrize(
+    ("script", "part"),
+    [
+        ('os.makedirs("outputs")\nopen(expanduser("~/sets/a.csv"))', "write /data/sets/a.csv"),
+        ('data = "~/sets"\nsnapshot_download("a/b")', "write /data/sets"),
+        ('open(Path.home() / "sets" / "a.csv")', "write /data/sets/a.csv"),
+        ('open(os.path.join(os.path.expanduser("~"), "sets/a.csv"))', "write /data/sets/a.csv"),
+        ("python a.py --logdir=~/first/try", "write outputs/first/try"),
+        ("mkdir -p $HOME/checkpoints", "write outputs/checkpoints"),
+        ('data = "/home/bob/sets/b.csv"', "write /data/sets/b.csv"),
+        ("python a.py --out /Users/bob/first", "write outputs/first"),
+    ],
+)
+def test_a_path_in_a_home_folder_is_named(said, script, part):
+    (notice,) = said(script)
+    assert part in notice
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        'MNIST(\n    "~/sets",\n    download=True,\n)\nMNIST("~/sets", train=False)',
+        'root = Path.home() / "sets"\nMNIST(root, download=True)',
+        'parser.add_argument("--data-dir", default="~/sets")\nMNIST(args.data_dir, download=True)',
+        'DIR=~/sets\nwget -P "$DIR" example.test/a.csv\ncat ~/sets/a.csv',
+        'parser.add_argument("--given", default="/home/bob/sets")',
+        'Path.home() / ".cache" / "logs"',
+        'route = "/home/index"; page = "https://example.test/home/bob/a"',
+    ],
+)
+def test_a_path_that_a_run_fills_or_does_not_use_is_not_named(said, script):
+    assert said(script, command=["./a.sh", "--given=1"]) == []

@@ -4,34 +4,33 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
-from mlops_infra.client.project.shell_commands import certain_calls
+from mlops_infra.client.project.home_paths import REST, START, missed_paths, statements_in
+from mlops_infra.client.project.shell_commands import Call, certain_calls
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.contract import Recipe
 
-_START = r"""(?:^|(?<=[\s"'=,(\[>])|(?<=file://)|(?<=sqlite:///))"""
-_REST = r"""(?![\w.@-])[^\s"'`,:;&|<>)\]]*"""
-_UNEXPANDED = re.compile(rf"{_START}(?:~|\$HOME|\$\{{HOME\}})(?=/\w)({_REST})")
+_ANY_HOME = r"/(?:home|Users)/\w[\w.@-]*(?=/\w)"
 _NOT_USED = re.compile(r'''(?m)(?<!\S)#.*|"""[\s\S]*?"""|^\s*(source|\.) .*(activate|conda\.sh)''')
 """Comments and docstrings, and the activation of an environment, which has a notice of its own."""
 _MOST = 3
 
 
 def notices_about_paths(tree: Tree, recipe: Recipe) -> Iterator[str]:
-    """Yields a notice for the first paths that lead into this machine's home folder, or are written for Windows."""
+    """Yields a notice for the first paths that lead into a home folder, or are written for Windows."""
     if outer_run():
         return  # All runs have the same folders.
     notices: dict[Path, str] = {}
     for place, text in _texts_of(tree, recipe):
         found = {written: Path(written) for written in local_paths_in(text, recipe.data, tree.root)}
-        for written, path in (found | _existing_below_home(text)).items():
+        for written, path in (found | missed_paths(text)).items():
             # Of an image that was built for the same user name, only what is here too is likely to be a mistake.
-            if not recipe.image or os.path.lexists(path):
-                notices.setdefault(path, f"{place} names {written}, a path of this machine. {_remedy(tree, path)}")
+            if not recipe.image or os.path.lexists(path) or written not in found:
+                notices.setdefault(path, f"{place} names {written}, {_problem(tree, written, path)}")
     yield from list(notices.values())[:_MOST]
     for word in recipe.command:
         written = word.rpartition("=")[2]
@@ -41,13 +40,11 @@ def notices_about_paths(tree: Tree, recipe: Recipe) -> Iterator[str]:
 
 
 def local_paths_in(text: str, mounted: Iterable[str], *folders: Path) -> list[str]:
-    """Returns the absolute paths below the home folder and these others, except those that a run has too."""
+    """Returns the absolute paths below a home folder and these others, except those that a run has too."""
     tops = [folder for folder in (*folders, Path.home()) if folder != folder.parent]
-    if not tops:
-        return []
-    spellings = "|".join(re.escape(spelling) for top in tops for spelling in (str(top), top.as_posix()))
+    spellings = [re.escape(spelling) for top in tops for spelling in (str(top), top.as_posix())]
     in_a_run = ("/shared", "/work/code", *mounted)
-    paths = re.findall(f"{_START}(?:{spellings}){_REST}", text)
+    paths = re.findall(f"{START}(?:{'|'.join([*spellings, _ANY_HOME])}){REST}", text)
     return [path for path in paths if not any(map(Path(path).is_relative_to, in_a_run))]
 
 
@@ -60,26 +57,45 @@ def _texts_of(tree: Tree, recipe: Recipe) -> Iterator[tuple[str, str]]:
     named = scripts_among(tree, words, ".py", ".sh", ".yaml", ".yml", ".toml", ".json", ".ini", ".cfg")
     for name in dict.fromkeys([*(call.script for call in calls if call.script), *named]):
         if tree.files.size_of(name) < 2**20:
-            yield name, _NOT_USED.sub("", lenient_text_of(tree, name))
+            yield name, _without_replaced_defaults(_NOT_USED.sub("", lenient_text_of(tree, name)), calls)
 
 
-def _existing_below_home(text: str) -> dict[str, Path]:
-    """Returns the paths with `~` that have files here. A run has a home folder too, but without those files."""
-    if re.search(r"download|mkdir|makedirs|\b(wget|curl)\b", text):
-        return {}  # It may fill the folder itself.
-    paths = {found[0]: Path.home() / found[1][1:] for found in _UNEXPANDED.finditer(text)}
-    return {written: path for written, path in paths.items() if os.path.lexists(path) and "bin" not in path.parts}
+def _without_replaced_defaults(text: str, calls: Sequence[Call]) -> str:
+    """Returns a script without the definitions of the options that the command gives."""
+    given = {word.partition("=")[0] for call in calls for word in call.words}
+    kept = []
+    for statement in statements_in(text):
+        option = re.search(r"""add_argument\(.*?["'](--[\w-]+)""", statement)
+        if not option or option[1] not in given:
+            kept.append(statement)
+    return "\n".join(kept)
+
+
+def _problem(tree: Tree, written: str, path: Path) -> str:
+    if path.is_relative_to(tree.root) or path.is_relative_to(Path.home()):
+        if written.startswith(("~", "$")) and not os.path.lexists(path) and not path.is_relative_to(tree.root):
+            return f"but a run's home folder is not saved. {_way_to_save(path.relative_to(Path.home()))}"
+        return f"a path of this machine. {_remedy(tree, path)}"
+    below_home = Path(*path.parts[3:])
+    return (
+        "a path in somebody's home folder, which a run neither has nor can create. For data, add --data SOURCE:/data "
+        f"and write {('/data' / below_home).as_posix()} instead. {_way_to_save(below_home)}"
+    )
 
 
 def _remedy(tree: Tree, path: Path) -> str:
     if path.is_relative_to(tree.root):
         relative = Path(os.path.relpath(path, tree.root / tree.folder))
         return f"A run has the project elsewhere, so write {relative.as_posix()} instead."
-    below_home = path.relative_to(Path.home()) if path.is_relative_to(Path.home()) else Path(path.name)
-    for_results = f"For results, write {('outputs' / below_home).as_posix()} instead, which is saved."
+    below_home = path.relative_to(Path.home())
+    for_results = _way_to_save(below_home)
     if os.path.lexists(path):
         return f"A run does not have its files: put them into the project, or {_way_to_mount(below_home)} {for_results}"
     return f"A run cannot create it. {for_results}"
+
+
+def _way_to_save(below_home: Path) -> str:
+    return f"For results, write {('outputs' / below_home).as_posix()} instead, which is saved."
 
 
 def _way_to_mount(below_home: Path) -> str:
