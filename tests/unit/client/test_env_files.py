@@ -87,3 +87,44 @@ def test_the_file_is_not_sent_whatever_its_name(client, write, given):
     (root / "link").symlink_to("env.prod")
     submission = client.prepare_run(["true"], replace(WITH_FILE, env_files=[given]), again="", resume="")
     assert "env.prod" not in submission.code.files
+
+
+def said_of(client, command=("true",), options=WITH_FILE):
+    client.prepare_run(list(command), options, again="", resume="")
+    return str(client.said)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_named"),
+    [
+        ('C = dotenv_values(".env")', True),
+        ('from os import environ\nC = dotenv_values(".env")\nenviron["A"] = "1"  # for os.environ', True),
+        ('C = dotenv_values()\nif "RANK" in os.environ: print(os.getenv("RANK"))', True),
+        ('C = {**dotenv_values(".env"), **os.environ}', False),
+        ('C = dotenv_values()\nrate = C.get("LR") or os.getenv("LR")', False),
+        ('for line in open(".env"):\n    os.environ.setdefault(*line.split("="))', False),
+    ],
+)
+def test_a_module_that_needs_the_file_is_named(client, write, text, is_named):
+    write({".env": "LR=1", "a.py": "import settings", "settings.py": text, "unused.py": "dotenv_values()"})
+    said = said_of(client, ["python", "a.py"])
+    assert ("settings.py reads a .env file" in said) == is_named and "unused.py" not in said
+
+
+def test_a_value_in_a_home_folder_is_named(client, write):
+    write({".env": "DATA=~/data\nLOGS=/Users/bob/logs\nCACHE=~/.cache/a\nTOKEN=a~/b"})
+    assert " DATA, LOGS, which" in said_of(client)
+
+
+def test_a_region_alone_and_a_workspace_are_not_passed(platform, client, write):
+    write({".env": "AWS_REGION=a\nAWS_DEFAULT_REGION=a\nAWS_ACCESS_KEY_ID=\nMLFLOW_WORKSPACE=b\nA=1"})
+    assert secrets_of(platform, client.run(["true"], WITH_FILE)) == {"A": "1"}
+    assert "not pass AWS_REGION, AWS_DEFAULT_REGION, MLFLOW_WORKSPACE" in str(client.said)
+
+
+@pytest.mark.parametrize(("line", "env"), [("AWS_ACCESS_KEY_ID=b", {}), ("", {"AWS_ENDPOINT_URL": "https://s3.test"})])
+def test_the_region_of_another_store_is_passed(platform, client, write, line, env):
+    write({".env": f"AWS_REGION=a\n{line}"})
+    first = client.run(["true"], replace(WITH_FILE, env=env))
+    second = client.run(options=Options(env_files=[".env"]), again=first.id)
+    assert secrets_of(platform, first)["AWS_REGION"] == secrets_of(platform, second)["AWS_REGION"] == "a"

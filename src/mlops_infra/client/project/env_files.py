@@ -12,17 +12,21 @@ from pathlib import Path
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.run_options import Options, data_sets
 from mlops_infra.client.project.decoding import decode
+from mlops_infra.client.project.home_paths import paths_with_tilde
 from mlops_infra.client.project.laptop_paths import local_paths_in
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
 
 _OF_THE_PLATFORM = re.compile(
-    r"MLOPS_(RUN|POD|HOME|NAMESPACE|INSIDE)|MLFLOW_(TRACKING_\w+|REGISTRY_URI|RUN_ID|EXPERIMENT_ID)"
+    r"MLOPS_(RUN|POD|HOME|NAMESPACE|INSIDE)|MLFLOW_(TRACKING_\w+|REGISTRY_URI|RUN_ID|EXPERIMENT_ID|WORKSPACE)"
     r"|USER|HOME|PATH|TMPDIR|LD_LIBRARY_PATH|LD_PRELOAD|PYTHONHOME|VIRTUAL_ENV|CONDA_PREFIX"
     r"|HF_HOME|HF_TOKEN_PATH|TORCH_HOME|UV_CACHE_DIR|(CUDA|NVIDIA)_VISIBLE_DEVICES"
     r"|SSL_CERT_FILE|(REQUESTS|CURL|AWS)_CA_BUNDLE|AWS_PROFILE|(?i:(https?|all|no)_proxy)"
 )
 """With a laptop's values for these, a run would not find its programs, its GPUs, or the MLflow that saves its files."""
+_REGIONS = ("AWS_REGION", "AWS_DEFAULT_REGION")
+_OF_ANOTHER_STORE = re.compile(r"AWS_(ACCESS_KEY_ID|ENDPOINT_URL\w*|BEARER_TOKEN_\w+)")
+"""Without one of these, a region would be used with the platform's S3, which has its own."""
 _PLANNED_WITH = ("MLFLOW_EXPERIMENT_NAME", "PYTHONPATH")
 """These decide a run's experiment and its imports, so they have to be in its recipe."""
 _LOCAL_SERVER = re.compile(r"(//|@)(localhost|127\.0\.0\.1)\b")
@@ -35,6 +39,8 @@ class EnvFiles:
     paths: frozenset[Path] = frozenset()
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
     variables: Mapping[str, str] = field(default_factory=dict)
+    stray_regions: Mapping[str, str] = field(default_factory=dict)
+    """The settings of a region that are not passed, because no key or endpoint comes with them."""
 
     def add_to(self, options: Options) -> Options:
         """Returns the options with these variables, in place of those from defaults or from an earlier version."""
@@ -46,7 +52,8 @@ class EnvFiles:
         """Returns the secrets for a run that repeats one with secrets of these names."""
         if new := sorted(self.secrets.keys() - names):
             say(f"--env-file does not pass {', '.join(new)}, which the earlier run did not have")
-        return self.secrets
+        # The earlier run may have had a region for a key that was given with --secret.
+        return {name: value for name, value in self.stray_regions.items() if name in names} | dict(self.secrets)
 
 
 NO_ENV_FILES = EnvFiles()
@@ -63,22 +70,24 @@ def read_env_files(options: Options, folder: Path, say: Callable[[str], None]) -
     text = "\n".join(_checked_text(name, path) for name, path in paths.items())
     typed = {*options.env, *(name for name in options.secrets if name in os.environ)}
     values = {}
-    left_out = []
     for name, value in dotenv_values(stream=io.StringIO(text)).items():
         # The blanks of a template must not replace the run's keys for S3.
         if value is None or name in typed or (name.startswith("AWS_") and not value):
             continue
-        if _OF_THE_PLATFORM.fullmatch(name):
-            left_out.append(name)
-        else:
-            values[name] = value
+        values[name] = value
+    has_own_store = any(map(_OF_ANOTHER_STORE.fullmatch, [*values, *options.env, *options.secrets]))
+    stray_regions = {}
+    if not has_own_store:
+        stray_regions = {name: values[name] for name in _REGIONS if name in values and name not in options.secrets}
+    left_out = [name for name in values if name in stray_regions or _OF_THE_PLATFORM.fullmatch(name)]
+    values = {name: value for name, value in values.items() if name not in left_out}
     if left_out:
         say(f"--env-file does not pass {', '.join(left_out)}: a run has its own settings. To replace one, use --env.")
     variables = {name: value for name, value in values.items() if name in _PLANNED_WITH and value}
     secrets = {name: value for name, value in values.items() if name not in _PLANNED_WITH}
     for notice in _notices_about(secrets, options):
         say(notice)
-    return EnvFiles(frozenset(path.resolve() for path in paths.values()), secrets, variables)
+    return EnvFiles(frozenset(path.resolve() for path in paths.values()), secrets, variables, stray_regions)
 
 
 def _checked_text(name: str, path: Path) -> str:
@@ -103,10 +112,14 @@ def _checked_text(name: str, path: Path) -> str:
 
 def _notices_about(secrets: Mapping[str, str], options: Options) -> Iterator[str]:
     mounted = data_sets(options.data)
-    local = [name for name, value in secrets.items() if local_paths_in(value, mounted) or _LOCAL_SERVER.search(value)]
+    local = [
+        name
+        for name, value in secrets.items()
+        if local_paths_in(value, mounted) or any(paths_with_tilde(value)) or _LOCAL_SERVER.search(value)
+    ]
     if local and not outer_run():
         yield (
-            f"--env-file names a path or a server of this machine in {', '.join(local)}, which a run does not have. "
+            f"--env-file names a local path or server in {', '.join(local)}, which a run does not have. "
             f"To replace a value, add --env {local[0]}=VALUE."
         )
     if "AWS_ACCESS_KEY_ID" in secrets and "AWS_ENDPOINT_URL" not in {*secrets, *options.env, *options.secrets}:

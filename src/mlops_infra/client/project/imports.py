@@ -27,6 +27,8 @@ class Imports:
     """Those without which the script fails at once."""
     possible: list[str] = field(default_factory=list)
     """Those in a function or under a condition."""
+    files: list[str] = field(default_factory=list)
+    """The scripts, and the project's own modules that they import."""
 
 
 def imports_of(tree: Tree, scripts: Sequence[str]) -> Imports:
@@ -51,7 +53,7 @@ def imports_of(tree: Tree, scripts: Sequence[str]) -> Imports:
                 if not (level or files or name in _GIVEN or name in own):
                     (found.certain if is_reached and is_certain else found.possible).append(name)
     certain = list(dict.fromkeys(found.certain))
-    return Imports(certain, [name for name in dict.fromkeys(found.possible) if name not in certain])
+    return Imports(certain, [name for name in dict.fromkeys(found.possible) if name not in certain], sorted(seen))
 
 
 def imports_from_above(tree: Tree, words: Sequence[str]) -> bool:

@@ -11,12 +11,15 @@ from pathlib import Path, PurePosixPath
 
 from mlops_infra.client.project.files import lenient_text_of, scripts_among, upwards
 from mlops_infra.client.project.ignore_files import folders_around
+from mlops_infra.client.project.imports import imports_of
 from mlops_infra.client.project.shell_commands import SOURCE, certain_calls
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.text import some_of
 
 _NAME = re.compile(r"(?!.*\b(example|sample|template|dist|kubeconfig|swp|bak)\b)(\.env\..+|.*\.env)", re.IGNORECASE)
 _READS_THE_FILE = re.compile(r"""(?m)^[^#\n]*\b(dotenv_values\(|open\([^)\n]*\.env["'])""")
+_ALL_VARIABLES = re.compile(r"""(?<! in )(?<! in os\.)\b(environ|getenv)\b(?!(\.\w+)?[\[(]\s*["'])""")
+"""A use of the environment other than for one variable with a fixed name."""
 
 
 def find_env_files(tree: Tree, words: Sequence[str]) -> list[Path]:
@@ -51,7 +54,7 @@ def notices_about_env_files(tree: Tree, found: Sequence[Path], passed: Collectio
 
 
 def notices_about_readers(tree: Tree, command: Sequence[str]) -> Iterator[str]:
-    """Yields a notice for each script to which the variables of --env-file are of no use, as it needs the file."""
+    """Yields a notice for each module to which the variables of --env-file are of no use, as it needs the file."""
     problem = "but --env-file passes only variables, and not the file"
     calls = certain_calls(tree, command)
     for call in calls:
@@ -59,7 +62,18 @@ def notices_about_readers(tree: Tree, command: Sequence[str]) -> Iterator[str]:
             read = takewhile(lambda word: not word.startswith((">", "/")), call.words[1:])
             for word in filter(_NAME.fullmatch, read):
                 yield f"{call.place} reads {word}, {problem}. Leave that out where the file is missing."
-    for script in scripts_among(tree, [word for call in calls for word in call.words], ".py"):
+    scripts = scripts_among(tree, [word for call in calls for word in call.words], ".py")
+    for script in imports_of(tree, scripts).files:
         text = lenient_text_of(tree, script)
-        if _READS_THE_FILE.search(text) and not re.search(r"\b(environ|getenv)\b", text):
+        if _READS_THE_FILE.search(text) and not _also_takes_variables(text):
             yield f"{script} reads a .env file, {problem}. Use load_dotenv() and os.environ."
+
+
+def _also_takes_variables(text: str) -> bool:
+    """Whether a module merges the file with the environment, or looks for the same name in both."""
+    for line in re.sub(r"(?m)#.*|^\s*from os import .*", "", text).splitlines():
+        if _ALL_VARIABLES.search(line):
+            return True
+        if re.search(r"\b(environ|getenv)\b", line) and re.search(r"""[\[(](["']\w+["']).*[\[(]\1""", line):
+            return True
+    return False
