@@ -124,6 +124,48 @@ def test_only_a_link_that_breaks_is_named():
     assert "far is a link to /srv/sets/train" in said[0]
 
 
+@pytest.mark.parametrize(
+    ("files", "said"),
+    [
+        ({"train": Path("/data/raw/train")}, "/data/train is a link to /data/raw/train"),
+        ({"train/a.jpg": Path("/mnt/nas/a.jpg")}, "/data/train/a.jpg is a link to /mnt/nas/a.jpg"),
+        ({"a": Path("b"), "b": Path("a")}, "/data/a is a link to b"),
+        ({"a": Path("../texts/a")}, "/data/a is a link to ../texts/a"),
+        ({"train/again": Path("/data")}, "has folders, but no file"),
+    ],
+)
+def test_links_are_followed_as_the_program_would(write, files, said):
+    write({"texts/a": ""} | {f"texts-2/{name}": link for name, link in files.items()}, "folders")
+    with pytest.raises(RunError, match=said):
+        folder_check.check_folders({"/data": "texts-2"}, pytest.fail)
+
+
+@pytest.mark.parametrize("target", ["/other/far/a", "../../srv/sets/linked/a", "/bucket/a", "/shared/a"])
+def test_a_link_may_lead_to_another_mount(write, target):
+    write({"texts/train/a": Path(target)}, "folders")
+    folder_check.check_folders(
+        {"/data": "texts", "/other": "sets", "/srv/sets": "sets", "/bucket": "s3://b"}, pytest.fail
+    )
+
+
+def test_empty_folders_are_no_data_but_a_search_that_was_cut_short_only_warns(monkeypatch):
+    for name in "abc":
+        (folder_check.CHECKED_AT / "sets/nothing" / name / "inner").mkdir(parents=True)
+    with pytest.raises(RunError, match="sets/nothing has folders, but no file"):
+        folder_check.check_folders({"/data": "sets/nothing"}, pytest.fail)
+    monkeypatch.setattr(folder_check, "_MOST_ENTRIES", 4)
+    said = []
+    folder_check.check_folders({"/data": "sets/nothing"}, said.append)
+    assert "no file among the 4 entries" in said[0]
+
+
+def test_a_large_folder_of_broken_links_fails_on_a_sample(write, monkeypatch):
+    write({f"texts/train/{name}": Path("/mnt/nas/a") for name in "abc"}, "folders")
+    monkeypatch.setattr(folder_check, "_SAMPLE", 2)
+    with pytest.raises(RunError, match="is a link to /mnt/nas/a"):
+        folder_check.check_folders({"/data": "texts"}, pytest.fail)
+
+
 def test_a_replica_keeps_its_folder_when_it_is_renewed(platform, client):
     options = Options(image="debian", data=["sets/train:/data"])
     version = client.prepare_version(["server"], EndpointOptions(name="shop", port=8000), options, resume="")
