@@ -107,6 +107,15 @@ def test_a_prerelease_stays_only_where_no_release_fits(publish):
     assert resolve("jit==1b1") == ["a==2", "jit==1b1"]
 
 
+def test_a_prerelease_is_not_avoided_by_an_old_version_that_does_without_the_package(publish):
+    publish("app-0.1")
+    publish("app-4.0", "dep>=1.0b1")
+    publish("app-5.0", "dep>=1.0b1")
+    publish("dep-0.0.1")
+    publish("dep-1.0b1")
+    assert resolve("app") == ["app==5.0", "dep==1.0b1"]
+
+
 @pytest.fixture
 def run(publish, write, tmp_path, monkeypatch):
     """Installs a project as a new pod on the same node does, and returns what the extension prints."""

@@ -134,8 +134,11 @@ def _compile(
 
         def versions(released: Sequence[str]) -> str:
             result.write_text("\n".join(preferred), "utf-8")
-            limits = [f"--prerelease-package={name}=disallow" for name in released]
-            run("pip", "compile", *options, *limits, *words, "-", folder=folder, text="\n".join([text, *released]))
+            command = ["pip", "compile", *options, *(f"--prerelease-package={name}=disallow" for name in released)]
+            run(*command, *words, "-", folder=folder, text="\n".join([text, *released]))
+            if released:
+                # Without the added lines, uv keeps these versions and drops what only those lines have asked for.
+                run(*command, *words, "-", folder=folder, text=text)
             return result.read_text("utf-8")
 
         settings = _text_of(folder / "pyproject.toml") + _text_of(folder / "uv.toml")
@@ -157,11 +160,15 @@ def _with_fewest_prereleases(versions: Callable[[Sequence[str]], str], preferred
         name = min(names)
         tried.add(name)
         try:
-            locked = versions([*released, name])
-            released.append(name)
+            retried = versions([*released, name])
         except UvError as error:
             if "No solution found" not in error.said and not error.is_of_build:
                 raise
+            continue
+        # If it is gone, uv has gone back to a version of its dependent that does without it.
+        if any(line.startswith(f"{name}==") for line in retried.splitlines()):
+            locked = retried
+            released.append(name)
     return locked
 
 
