@@ -13,6 +13,8 @@ from mlops_infra.pod.install.advice import Advice, explain_failure, last_output
 RECIPE = Recipe(command=["train"], is_continued=True)
 OLD = replace(RECIPE, tags={advice.OFFERED_AS_OF: "2023-07-24"})
 UNOPENED = "cannot open shared object file: No such file or directory"
+NO_KERNEL = "RuntimeError: CUDA error: no kernel image is available for execution on the device"
+UNFIT = "with CUDA capability sm_{} is not compatible with the current PyTorch installation."
 FILES = {"src/shop/a.py": "", "envs/crafter.py": "import crafter", "site-packages/broken.py": "len()", "a.py": ""}
 
 
@@ -90,6 +92,33 @@ def test_the_words_of_other_programs(output, option):
 def test_a_failed_import_offers_the_date_of_an_older_project(after, code):
     assert after(code, OLD).remedy.endswith("--as-of 2023-07-24.")
     assert "--as-of" not in after(code).remedy
+
+
+def test_an_unknown_day_is_offered_only_for_what_looks_like_another_version(after):
+    undated = replace(RECIPE, tags={advice.OFFERED_AS_OF: "YYYY-MM-DD"})
+    for code in ("from os import gone", "raise ModuleNotFoundError(\"No module named 'sklearn.grid_search'\")"):
+        assert after(code, undated).remedy.endswith("add --as-of YYYY-MM-DD, with a day on which it worked.")
+    assert after("import sklearn", undated).remedy == "Add --with scikit-learn."
+
+
+@pytest.mark.parametrize(
+    ("log", "words"),
+    [
+        (NO_KERNEL, ["no code for the replica's GPU", "`mlops run --gpus 1 -- nvidia-smi", "torch<2.8", "jax[cuda12]"]),
+        (f"Tesla P100 {UNFIT.format(60)}", ["no code for Tesla P100 (compute capability 6.0)", "--with 'torch<2.8'"]),
+        (f"Tesla V100 {UNFIT.format(70)}\n{NO_KERNEL}", ["Tesla V100", "--with 'torch<2.11'"]),
+        (f"NVIDIA B200 {UNFIT.format(100)}", ["NVIDIA B200", "--with 'torch>=2.8'"]),
+        (f"NVIDIA A100 {UNFIT.format(80)}", ["NVIDIA A100", "--with 'torch>=1.13'"]),
+    ],
+)
+def test_a_rejected_version_is_told_the_build_for_its_gpu(write, monkeypatch, log, words):
+    monkeypatch.setattr(advice, "CONTROL", write({"log": f"UserWarning:\n{log}\nRuntimeError: later\n"}, "control"))
+    release = replace(RECIPE, kind="release", gpus=1)
+    remedy = advice.explain_packages("The new version is rejected: it has ended with 1 (Error).", release).remedy
+    assert [word for word in words if word not in remedy] == []
+    assert (
+        advice.explain_packages("ModuleNotFoundError: No module named 'yaml'", release).remedy == "Add --with pyyaml."
+    )
 
 
 @pytest.mark.parametrize(

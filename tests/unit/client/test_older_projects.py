@@ -51,6 +51,12 @@ def test_a_new_commit_leaves_the_offer_for_a_failure_until_the_requirements_chan
     assert not plan({LIST: "b"}, now)[0].tags
 
 
+def test_without_a_history_the_day_is_left_to_the_user(plan):
+    for committed in ("", f"{time.time():.0f} +0000"):
+        made, said = plan({LIST: "a"}, committed)
+        assert (made.tags, said) == ({OFFERED_AS_OF: "YYYY-MM-DD"}, "")
+
+
 @pytest.mark.parametrize(
     "files", [{LIST: "a", "poetry.lock": "#"}, {LIST: "\n".join(f"a{n}==1" for n in range(40))}, {"train.py": ""}]
 )

@@ -11,6 +11,7 @@ from mlops_infra.client.project.requirements import parsed
 from mlops_infra.client.project.sources import Source
 from mlops_infra.client.project.tree import Tree, git
 from mlops_infra.errors import UsageError
+from mlops_infra.pod.common.environment import UNKNOWN_DAY
 
 COMMIT = "commit"
 """The value of --as-of for the day of the last commit."""
@@ -48,8 +49,11 @@ def day_of(given: str, tree: Tree | None) -> str:
 def offer_day(tree: Tree, source: Source, say: Callable[[str], None]) -> str:
     """Returns the day to offer if the run fails for its packages, or nothing. For an old project it is offered now."""
     needs = source.needs
-    if source.lock or not (source.is_declared or needs.packages) or not (day := _last_commit(tree)):
+    if source.lock or not (source.is_declared or needs.packages):
         return ""
+    day = _last_commit(tree)
+    if not day:
+        return UNKNOWN_DAY
     if _age_of(day) > _OLD_DAYS and not _is_frozen(source):
         say(
             f"the last commit is {_age_of(day) // 30} months old and no lock file is used, so what is not pinned gets "
@@ -59,7 +63,12 @@ def offer_day(tree: Tree, source: Source, say: Callable[[str], None]) -> str:
         return str(day)
     # Somebody may have added a commit to an old project.
     day = _last_commit(tree, f"{needs.folder}/{needs.source or 'env*.y*ml'}")
-    return str(day) if day and _age_of(day) > _OLD_DAYS else ""
+    if day and _age_of(day) > _OLD_DAYS:
+        return str(day)
+    # A history that has only just begun does not tell how old the files are.
+    if not git(tree.root, "rev-list", "-1", f"--before={_RECENT_DAYS}.days.ago", "HEAD", "--", may_fail=True):
+        return UNKNOWN_DAY
+    return ""
 
 
 def _is_frozen(source: Source) -> bool:

@@ -31,6 +31,8 @@ SENT_FILES = CONTROL / "sent"
 """The list of the project's files, for `mlops` inside a run."""
 OFFERED_AS_OF = "mlops.offered_as_of"
 """The tag of a run with the day to offer for --as-of, if the run fails for its packages."""
+UNKNOWN_DAY = "YYYY-MM-DD"
+"""The value of that tag for a project without a history."""
 _PRERELEASE = re.compile(r"(?m)^(\S+)==[\d.!]+(?:a|b|rc|(?:post\d+\.)?dev)\d\S*")
 _UV = Uv()
 _LOCAL = re.compile(r"(-e |\.|/|file:|\S+ @ file:|\w[^\s:]*(/|\.whl\b))")

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from mlops_infra.pod.common import providers
 from mlops_infra.pod.common.build_tools import way_to_nvcc
 from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, OFFERED_AS_OF
+from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, OFFERED_AS_OF, UNKNOWN_DAY
 from mlops_infra.pod.common.job import DISK_REMEDY
-from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, gpus_in, torch_for
+from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, Gpu, gpus_in, torch_for, torch_remedy
 
 DISK_IS_FULL = b"No space left on device"
 _MOST_READ = 2**16
@@ -35,6 +35,11 @@ _OTHER_VERSION = re.compile(
     r"|RuntimeError: (Failed to import|Numpy is not available|operator torchvision::nms does not exist)"
 )
 _FAILS_IN_IMPORT = re.compile(r'\bimport .*\n(?:.*[~^]\n)?.*/site-packages/.*", line \d+, in <module>')
+_NO_KERNEL = "no kernel image is available"
+_UNFIT_TORCH = "is not compatible with the current PyTorch installation"
+_UNFIT_GPU = re.compile(rf"(\w[\w -]{{0,80}}) with CUDA capability sm_(\d+) {_UNFIT_TORCH}")
+_ASSUMED_DRIVER = 580
+"""For a GPU that is known only from torch's warning, which does not name the driver."""
 
 
 class Advice(NamedTuple):
@@ -42,6 +47,11 @@ class Advice(NamedTuple):
 
     problem: str = ""
     remedy: str = ""
+
+
+_WORKS_DIFFERENTLY = Advice(
+    "A package does not work as the code expects.", "Choose its version with --with 'NAME<VERSION'."
+)
 
 
 def last_output(tail: bytes, log: Path) -> str:
@@ -69,8 +79,17 @@ def explain_failure(output: str, code: int, recipe: Recipe, report: str) -> Advi
 
 def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | None:
     """Returns the advice for an error that other packages would mend."""
-    if "no kernel image is available" in error:
+    if recipe.kind == "release":
+        if _NO_KERNEL in error:
+            return _for_gpu_of_replica(error, recipe)
+        return _for_missing(error, recipe) or _for_gpu_of_replica(error, recipe)
+    if _NO_KERNEL in error:
         return _for_kernels(recipe, report)
+    return _for_missing(error, recipe)
+
+
+def _for_missing(error: str, recipe: Recipe) -> Advice | None:
+    """Returns the advice for a program, library or module that is missing, or has another version."""
     if re.search(r"(Error|Exception): (CUDA_HOME (env|does not)|.*No such file or directory: \S*/nvcc)", error):
         return _for_program("nvcc", recipe)
     if "cannot enable executable stack" in error:
@@ -83,16 +102,27 @@ def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | N
         if re.search(rf"(Error|Exception|NotFound)\b.*{message}", error):
             return Advice(f"{what} is not installed.", _adding(package, recipe))
     if advice := _for_import(error, recipe):
-        if date := recipe.tags.get(OFFERED_AS_OF):
-            offer = f"The packages may be newer than the project. For the versions of its time, add --as-of {date}."
-            return Advice(advice.problem, f"{advice.remedy} {offer}")
-        return advice
+        return _with_as_of(advice, error, recipe)
     names = [name for pattern in _NOT_STARTED for name in re.findall(pattern, error)]
     # Scripts go on after a missing program, so it need not be the cause.
     names += [name for name in re.findall(_NOT_FOUND, error) if name in providers.PROGRAMS]
     if "git: 'lfs' is not a git command" in error:
         names.append("git-lfs")
     return _for_program(names[0], recipe) if names else None
+
+
+def _with_as_of(advice: Advice, error: str, recipe: Recipe) -> Advice:
+    """Returns the advice for a failed import, with the offer of --as-of where that may help."""
+    day = recipe.tags.get(OFFERED_AS_OF)
+    if not day:
+        return advice
+    if day == UNKNOWN_DAY:
+        # The project may well be new, and a package that is missing altogether is no sign of age.
+        if advice != _WORKS_DIFFERENTLY and not re.search(r"No module named '?\w+\.\w", error):
+            return advice
+        day += ", with a day on which it worked"
+    offer = f"The packages may be newer than the project. For the versions of its time, add --as-of {day}."
+    return Advice(advice.problem, f"{advice.remedy} {offer}")
 
 
 def _last_error(output: str) -> str:
@@ -173,7 +203,7 @@ def _for_import(error: str, recipe: Recipe) -> Advice | None:
     if "attempted relative import" in error or "circular import" in error:
         return None
     if recipe.tags.get(OFFERED_AS_OF) and (_OTHER_VERSION.search(error) or _FAILS_IN_IMPORT.search(error)):
-        return Advice("A package does not work as the code expects.", "Choose its version with --with 'NAME<VERSION'.")
+        return _WORKS_DIFFERENTLY
     return None
 
 
@@ -240,6 +270,33 @@ def _for_kernels(recipe: Recipe, report: str) -> Advice:
         if not recipe.image:
             remedy += f" {_adding(requirement, recipe)}"
     return Advice(f"A package has no code for {gpus[0].text if gpus else 'this GPU'}.", remedy)
+
+
+def _for_gpu_of_replica(error: str, recipe: Recipe) -> Advice | None:
+    """Returns the advice for a rejected version whose packages do not fit its GPU. A release has no report of that."""
+    # The error has only the replica's last exception. The release has added the replica's log to its own.
+    log = CONTROL / "log"
+    text = error
+    if log.is_file():
+        text += "\n" + log.read_text("utf-8", "replace")
+    if _NO_KERNEL not in text and _UNFIT_TORCH not in text:
+        return None
+    if named := _UNFIT_GPU.search(text):
+        gpu = Gpu(_ASSUMED_DRIVER, int(named[2]), named[1])
+        problem = f"The project's torch has no code for {gpu.text}."
+        remedy = torch_remedy(gpu, is_too_new=not gpu.is_too_old_for_cuda_13)
+        if gpu.runs_cuda_13:
+            remedy += f" A driver before {_ASSUMED_DRIVER} also needs torch<2.11."
+    else:
+        gpus = f"{recipe.gpu_type}:1" if recipe.gpu_type else "1"
+        problem = "A package has no code for the replica's GPU."
+        remedy = (
+            f"`mlops run --gpus {gpus} -- nvidia-smi --query-gpu=name,compute_cap --format=csv` shows its compute "
+            "capability. Before 7.0, add --with 'torch<2.8'; for 7.0, 'torch<2.11'; from 10.0 on, 'torch>=2.8'. "
+            f"Before 7.5, JAX needs 'jax[cuda12]'. Or {OTHER_GPU}."
+        )
+    # A release shows its own problem, and only the remedy of this advice.
+    return Advice(problem, f"{problem} {remedy}")
 
 
 def _for_mlflow(error: str, recipe: Recipe) -> Advice | None:
