@@ -98,7 +98,7 @@ def _why_not_started(pod: Pod) -> str:
     if running := [one["name"] for one in first if "running" in one.get("state", {})]:
         return f"its init container {running[-1]} has not finished"
     look = f"kubectl -n {pod.namespace} describe pod {pod.name}"
-    return f"{pod.node} pulls its image and mounts its volumes; if that lasts, see `{look}`"
+    return f"{pod.node} is preparing its image and volumes; if that lasts, see `{look}`"
 
 
 def _why_held(workload: Object, job: str, queues: set[str]) -> str:

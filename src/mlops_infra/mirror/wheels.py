@@ -160,7 +160,7 @@ class Wheels:
                 run([self.uv, *words, *asked], what=f"ask {backend} what it needs to build {source.name}", cwd=source)
                 needed += json.loads(answer.read_text())
             except MirrorError as error:
-                self.say.note(f"{error.brief}: if a run misses a package, add it with --package")
+                self.say.note(f"{error.brief}. Only if a run fails to build it, add what it lacks with --package")
             self.add_tools(needed, Path(work))
 
     def add_tools(self, needed: Sequence[str], folder: Path) -> None:

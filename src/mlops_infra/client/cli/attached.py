@@ -46,7 +46,7 @@ def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
     if not any(each.has_program for each in stopped):
         screen.say(f"{run.id} is stopped")
         return
-    screen.say(f"{run.id} is stopped, and saves its last files even if you press Ctrl-C again")
+    screen.say(f"{run.id} is stopping. It saves its files even after another Ctrl-C.")
     try:
         wait_until_saved(session, stopped, screen.say)
         report_stopped(session, screen, stopped)
@@ -102,7 +102,7 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
     if run.reason:
         reason = run.reason.splitlines()[0]
         brief = f"{run.id} has failed. {reason}"
-        if run.kind == "release" and screen.has_just_shown(reason):
+        if screen.has_just_shown(reason):
             brief = f"{run.id} has failed for the reason above."
         show(InfraError(brief, remedy=run.remedy), err=sys.stderr)
     elif run.state != "finished":

@@ -105,7 +105,9 @@ def _checked_text(name: str, path: Path) -> str:
         if binding.error or (binding.key and not re.fullmatch(r"[A-Za-z_]\w*", binding.key, re.ASCII)):
             written = binding.original.string
             line = binding.original.line + written.removesuffix(written.lstrip()).count("\n")
-            remedy = "Close its quotes, and use only letters, digits and `_` in the name."
+            remedy = (
+                "Write it so, or begin it with #. A name has only letters, digits and `_`, and quotes must be closed."
+            )
             raise ConfigError(f"Line {line} of {name} is not NAME=VALUE", remedy=remedy)
     return text
 
