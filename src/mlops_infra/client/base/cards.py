@@ -1,0 +1,48 @@
+"""Each GPU of the platform with its holders and its load, as far as the grant may know them."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+
+from mlops_infra.client.base.session import ForbiddenError, Session
+from mlops_infra.kube.cards import Card, Holder, cards_of
+from mlops_infra.kube.objects import Object
+from mlops_infra.pod.common.load import FRESH_SECONDS
+from mlops_infra.pod.common.web import Json
+
+UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
+"""The field selector for the pods that hold room."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cards:
+    """The GPUs. Unless `has_all_holders`, one without a holder may be used by a pod that the grant cannot read."""
+
+    cards: list[Card]
+    has_all_holders: bool
+
+
+def list_cards(session: Session) -> Cards:
+    """Returns what Kueue's sidecar has published lately, or else what the nodes and the readable pods tell."""
+    board = session.published("mlops-queue")
+    if abs(time.time() - board.get("time", 0)) <= FRESH_SECONDS:
+        return Cards(list(map(_published_card, board["cards"])), has_all_holders=True)
+    nodes = session.items("nodes", namespace="")
+    has_all_holders = True
+    try:
+        pods = session.items("pods", namespace="", fieldSelector=UNFINISHED)
+    except ForbiddenError:
+        pods = session.items("pods", fieldSelector=UNFINISHED)
+        has_all_holders = False
+    return Cards(cards_of(map(Object, nodes), map(Object, pods), {}, {}, time.time()), has_all_holders)
+
+
+def _published_card(card: Json) -> Card:
+    holders = [Holder(**_known(holder, Holder)) for holder in card["holders"]]
+    return Card(**_known(card | {"holders": holders}, Card))
+
+
+def _known(published: Json, kind: type) -> Json:
+    """Passes over the fields of later releases."""
+    return {name: value for name, value in published.items() if name in kind.__annotations__}
