@@ -17,6 +17,7 @@ from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.run_options import is_run_name
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.mount_failures import mount_failures
+from mlops_infra.client.runs.run_load import load_fields
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
@@ -25,6 +26,7 @@ from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.folders import CLAIM_PREFIX
 from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, failure_of, has_ended, has_job_ended, is_final
 from mlops_infra.pod.common.notes import Note, read_notes
+from mlops_infra.pod.common.text import span_text
 from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import stop_children
@@ -67,6 +69,19 @@ class Run:
     """The name of the endpoint, if it is a release."""
     resumes: str = ""
     """The id of the run whose files it starts with."""
+    node: str = ""
+    """The nodes of its pods, with commas between them. This and the figures below are only known to `all_runs`."""
+    gpu_load: float | None = None
+    """The mean load of its GPUs, between 0 and 1. None is a figure that is not measured."""
+    gpu_memory: int | None = None
+    """The bytes in use on all its GPUs together."""
+    gpu_memory_total: int | None = None
+    cpus_used: float | None = None
+    memory_used: int | None = None
+    idle_seconds: int = 0
+    """How long all its GPUs have been idle."""
+    is_idle: bool = False
+    """Whether it has been warned that it may be stopped for that."""
 
     @property
     def has_program(self) -> bool:
@@ -160,9 +175,25 @@ def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
 def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
     """Returns the runs of these Jobs, and the stopped ones that have left files on a node."""
     notes = notes_by_run(session)
-    runs = {run.id: run for run in with_reasons(session, jobs)}
+    pods = []
+    if not all(map(has_job_ended, jobs)):
+        pods = session.items("pods", fieldSelector=_UNFINISHED)
+    pods_by_run: dict[str, list[Json]] = {}
+    for pod in pods:
+        pods_by_run.setdefault(pod["metadata"].get("labels", {}).get(ID, ""), []).append(pod)
+    runs = {run.id: _with_load(run, pods_by_run.get(run.id, ())) for run in with_reasons(session, jobs, pods)}
     runs |= {id_: _noted(found[0]) for id_, found in notes.items() if id_ not in runs}
     return [with_notes(run, notes) for run in runs.values()]
+
+
+def _with_load(run: Run, pods: Sequence[Json]) -> Run:
+    if run.has_ended or not pods:
+        return run
+    run = replace(run, **load_fields(pods, run.nodes, time.time()))
+    if run.is_idle and run.state == "running":
+        span = span_text(run.idle_seconds)
+        return replace(run, reason=f"its GPUs have been idle for {span}; it is stopped if somebody waits for them")
+    return run
 
 
 def under_way(runs: Sequence[Run]) -> list[Run]:
@@ -179,12 +210,13 @@ def under_way(runs: Sequence[Run]) -> list[Run]:
     return [explained(run) for run in unfinished if run.parent not in sweeps]
 
 
-def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
-    """Returns the runs of these Jobs, each with the reason why it waits."""
+def with_reasons(session: Session, jobs: Sequence[Json], pods: list[Json] | None = None) -> list[Run]:
+    """Returns the runs of these Jobs, each with the reason why it waits. `pods` are all that have not ended."""
     runs = [run_of(job) for job in jobs]
     if not (waiting := [job for job, run in zip(jobs, runs, strict=True) if run.state == "waiting"]):
         return runs
-    pods = session.items("pods", fieldSelector=_UNFINISHED)
+    if pods is None:
+        pods = session.items("pods", fieldSelector=_UNFINISHED)
     own = [pod for pod in map(Pod, pods) if "deletionTimestamp" not in pod.metadata]
     reasons, board = {}, session.published("mlops-queue")
     if any(job["spec"].get("suspend") for job in waiting):

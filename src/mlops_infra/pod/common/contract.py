@@ -110,6 +110,8 @@ class Settings:
     """Whether a Job with a ticket gets a login of its own."""
     bucket: str = ""
     """Where the weights of language models are kept, if the platform has a bucket."""
+    idle_gpus: int = 0
+    """The seconds after which a run whose GPUs are all idle gives way to one that waits. With 0 it never does."""
 
     def to_json(self) -> str:
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
