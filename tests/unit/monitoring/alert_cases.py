@@ -56,6 +56,14 @@ def _endpoint(ready: str, autoscaler: str = "serve-a") -> Series:
     }
 
 
+def _failed_job(name: str, stopped_as_idle: str = "") -> Series:
+    idle = f',annotation_mlops_stopped_as_idle="{stopped_as_idle}"' if stopped_as_idle else ""
+    return {
+        f'kube_job_failed{{namespace="a",job_name="{name}",condition="true"}}': "1x60",
+        f'kube_job_annotations{{namespace="a",job_name="{name}",annotation_mlops_person="ada"{idle}}}': "1x60",
+    }
+
+
 def _slow(metric: str, label: str) -> Series:
     return _histogram(
         f"{metric}_request_duration_seconds_bucket", f'job="ingress",{label}', {"1": 0, "5": 9, "+Inf": 9}
@@ -547,6 +555,11 @@ CASES: tuple[Case, ...] = (
     Case("MlCopiesMissing", *_both('cluster_healthy{namespace="mlops-ml",node="w1"}', "0x60", "1x60"), at="40m"),
     Case("MlServiceDown", *_both('kube_deployment_status_replicas_available{namespace="mlops-ml",deployment="mlflow"}', "0x60", "1x60")),
     Case("MlServiceDown", *({**one, 'kube_statefulset_replicas{namespace="mlops-ml",statefulset="objects"}': "3x60"} for one in _both('kube_statefulset_status_replicas_ready{namespace="mlops-ml",statefulset="objects"}', "1x60", "2x60"))),
+    Case("MlRunIdle", {'mlops_run_idle_seconds{namespace="kueue-system",team="a",person="ada",run="0123abcd"}': "7200x60"}, {'mlops_run_idle_seconds{team="a",person="ada",run="0123abcd"}': "7200x10"}),
+    Case("MlRunFailed", _failed_job("run-0123abcd"), _failed_job("run-0123abcd", "idle")),
+    Case("MlRunFailed", _failed_job("notebook-0123abcd"), _failed_job("scheduled-a-29123456")),
+    Case("MlRunStoppedAsIdle", _failed_job("run-0123abcd", "idle"), _failed_job("run-0123abcd")),
+    Case("KubeJobFailed", _failed_job("mine"), _failed_job("run-0123abcd")),
     Case("MlQueueDown", *_both('kube_deployment_status_replicas_available{namespace="kueue-system"}', "0x60", "1x60")),
     Case("DataFolderFails", *_both('data_folder_works{folder="sets",node="w1"}', "0x30", "1x30")),
     Case("SharedFolderFails", *_both('shared_folder_works{node="w1"}', "0x30", "1x30")),

@@ -276,6 +276,17 @@ def test_alerts_are_routed_to_their_receivers(tmp_path: Path, make: Make) -> Non
     assert team["slack_configs"][0]["api_url"].endswith("/key")
 
 
+@pytest.mark.tools
+def test_the_alert_of_a_run_goes_to_the_platform_only_without_a_receiver_of_its_team(tmp_path, make):
+    own = {"name": "of-apps", "team": "apps", "email": RECEIVERS[0]["email"]}
+    secrets = SECRETS | {key.replace("-team-", "-of-apps-"): value for key, value in SECRETS.items()}
+    file = tmp_path / "alertmanager.yml"
+    file.write_text(alertmanager_config(make(monitoring={"receivers": [*RECEIVERS, own]}), secrets))
+    assert receivers_of(file, alertname="MlRunFailed", severity="warning", namespace="apps") == "of-apps,nobody"
+    assert receivers_of(file, alertname="MlRunFailed", severity="warning", namespace="other") == "team"
+    assert receivers_of(file, alertname="MlEndpointDown", severity="critical", namespace="apps") == "team,of-apps"
+
+
 def test_alertmanagers_secrets_are_only_in_a_secret(make: Make, context: PhaseContext) -> None:
     given = replace(context, monitoring=replace(context.monitoring, secrets=SECRETS))
     objects = by_name(make(monitoring={"receivers": RECEIVERS}), given)

@@ -178,7 +178,7 @@ def job(order: Order, settings: Settings, labels: Mapping[str, str] | None = Non
         "parent": recipe.tags.get(PARENT_TAG, ""),
     }
     whole = manifest("Job", order.job_name, all_labels, spec=spec)
-    whole["metadata"]["annotations"] = {ABOUT: json.dumps(shown)}
+    whole["metadata"]["annotations"] = {ABOUT: json.dumps(shown), contract.PERSON: identity.person}
     return whole
 
 

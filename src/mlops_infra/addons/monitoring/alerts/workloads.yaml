@@ -63,8 +63,10 @@ groups:
           description: "{{ $value }} pods are available, fewer than there are matching nodes."
           runbook: "`kubectl -n {{ $labels.namespace }} get pods -o wide` shows the node without it."
       - alert: KubeJobFailed
-        # A schedule of `mlops` keeps its last failure also after a success, and has an alert of its own.
-        expr: kube_job_failed{condition="true", job_name!~"scheduled-.+-[0-9]+"} > 0
+        # A schedule of `mlops` keeps its last failure also after a success, and has an alert of its own. So has a run.
+        expr: >-
+          kube_job_failed{condition="true", job_name!~"scheduled-.+-[0-9]+"} > 0
+          unless on (namespace, job_name) kube_job_annotations{job_name=~"[a-z]+-[0-9a-f]{8}", annotation_mlops_person!=""}
         for: 15m
         labels: {severity: warning}
         annotations:

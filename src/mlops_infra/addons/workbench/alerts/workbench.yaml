@@ -1,4 +1,4 @@
-# The endpoints and the schedules of `mlops`.
+# The endpoints, the runs and the schedules of `mlops`.
 groups:
   - name: workbench
     rules:
@@ -31,6 +31,30 @@ groups:
           summary: "Requests to {{ $labels.endpoint }} fail"
           description: "More than 5% of the requests to the endpoint {{ $labels.endpoint }} get a server error, or no answer in time."
           runbook: "`mlops logs {{ $labels.endpoint }}` shows why; `mlops rollback {{ $labels.endpoint }}` serves the previous version."
+      - alert: MlRunFailed
+        # Its Job stays for a day, and the alert for an hour.
+        expr: >-
+          max by (namespace, person, run) (label_replace(label_replace(
+            kube_job_annotations{job_name=~"[a-z]+-[0-9a-f]{8}", annotation_mlops_person!="", annotation_mlops_stopped_as_idle=""}
+              and on (namespace, job_name) (kube_job_failed{condition="true"} > 0 unless kube_job_failed{condition="true"} offset 1h > 0),
+            "person", "$1", "annotation_mlops_person", "(.+)"), "run", "$1", "job_name", ".+-(.+)"))
+        labels: {severity: warning}
+        annotations:
+          summary: "The run {{ $labels.run }} of {{ $labels.person }} has failed"
+          description: "Its program has ended with an error, or has reached its time limit."
+          runbook: "`mlops logs {{ $labels.run }}` shows why."
+      - alert: MlRunStoppedAsIdle
+        # The queue stops a run by ending the time of its Job, which then counts as failed.
+        expr: >-
+          max by (namespace, person, run) (label_replace(label_replace(
+            kube_job_annotations{job_name=~"[a-z]+-[0-9a-f]{8}", annotation_mlops_person!="", annotation_mlops_stopped_as_idle!=""}
+              and on (namespace, job_name) (kube_job_failed{condition="true"} > 0 unless kube_job_failed{condition="true"} offset 1h > 0),
+            "person", "$1", "annotation_mlops_person", "(.+)"), "run", "$1", "job_name", ".+-(.+)"))
+        labels: {severity: warning}
+        annotations:
+          summary: "The run {{ $labels.run }} of {{ $labels.person }} was stopped"
+          description: "All its GPUs were idle for longer than `ml.idle_gpus`, and somebody was waiting for them."
+          runbook: "`mlops pull {{ $labels.run }}` fetches its saved files; `mlops logs {{ $labels.run }}` shows its output."
       - alert: MlScheduleFailed
         # Of the Jobs that start its runs, the newest that has ended.
         expr: >-
