@@ -6,7 +6,7 @@ docs/decisions/0030-preemption-is-ours.md says why Kueue does not decide that.
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -17,7 +17,7 @@ from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.pod.common.contract import PERSON
 
-__all__ = ["JOB_UID", "PAUSED_UNTIL", "PERSON", "WORKLOAD", "Consumer", "Shares", "person_of"]
+__all__ = ["JOB_UID", "PAUSED_UNTIL", "PERSON", "WORKLOAD", "Consumer", "Room", "Shares", "person_of", "usable_nodes"]
 
 PAUSED_UNTIL = "mlops/paused-until"
 """The annotation of a Workload that is inactive until this time, in seconds since 1970."""
@@ -26,6 +26,8 @@ WORKLOAD = "kueue.x-k8s.io/workload"
 JOB_UID = "kueue.x-k8s.io/job-uid"
 """The label of a Workload with the uid of its Job."""
 _MOST_SWAPS = 50
+_HOURS_AHEAD = 1
+"""In the order between people, a GPU that somebody holds or is about to get counts as this many hours of use."""
 
 
 def person_of(pod: Object) -> str:
@@ -59,6 +61,15 @@ class Consumer:
         return [pod.spec["nodeName"] for pod in self.pods if pod.spec.get("nodeName")]
 
     @property
+    def needs_gpus(self) -> bool:
+        """Whether it asks for GPUs of any kind. `gpus` counts only the kind that is guaranteed."""
+        return any(name.startswith("nvidia.com/") for name in self.size)
+
+    @property
+    def owner(self) -> str:
+        return f"{self.team}/{person_of(self.template)}"
+
+    @property
     def without_room(self) -> int:
         """The number of its pods for which kube-scheduler has found no room."""
         return sum("Insufficient" in pod.conditions.get("PodScheduled", {}).get("message", "") for pod in self.pods)
@@ -86,10 +97,18 @@ def _consumers(workloads: Iterable[Object], pods: Iterable[Object]) -> Iterator[
 
 
 class Shares:
-    """The GPUs at one moment. `gpu` is the name of their resource, and `pods` are those that have not ended."""
+    """The GPUs at one moment. `gpu` is the name of their resource, and `pods` are those that have not ended.
+
+    With `hours`, the recent GPU hours by "TEAM/PERSON", the people of a team take turns.
+    """
 
     def __init__(
-        self, gpu: str, guarantees: Mapping[str, int], workloads: Iterable[Object], pods: Iterable[Object]
+        self,
+        gpu: str,
+        guarantees: Mapping[str, int],
+        workloads: Iterable[Object],
+        pods: Iterable[Object],
+        hours: Mapping[str, float] | None = None,
     ) -> None:
         self.gpu, self.guarantees = gpu, Counter(guarantees)
         self.all = sorted(_consumers(workloads, pods), key=lambda consumer: consumer.rank)
@@ -101,6 +120,10 @@ class Shares:
             choices = (_covered(order, {team: gpus}) for order in (jobs, sorted(jobs, key=lambda job: job.since)))
             for job in max(choices, key=lambda covered: _by_team(covered).total()):
                 job.state = "guaranteed"
+        self.waiting = [job for job in self.all if job.state == "waiting" and job.needs_gpus]
+        """The Jobs that wait for GPUs. Those of one team are in the order in which Kueue tries them."""
+        if hours is not None:
+            self.waiting = _in_turns(self.waiting, self.with_gpus("guaranteed", "borrowed"), hours)
 
     def with_gpus(self, *states: str) -> list[Consumer]:
         return [consumer for consumer in self.all if consumer.gpus and consumer.state in states]
@@ -113,8 +136,9 @@ class Shares:
         """Yields the waiting Jobs in the order in which they would start if all fitted."""
         held = _by_team(self.with_gpus("served", "guaranteed", "borrowed"))
         lines = defaultdict[str, list[Consumer]](list)
-        for job in self.with_gpus("waiting"):
-            lines[job.team].append(job)
+        for job in self.waiting:
+            if job.gpus:
+                lines[job.team].append(job)
 
         def turn(job: Consumer) -> tuple[float, str]:
             return max(held[job.team] + job.gpus - self.guarantees[job.team], 0) / weights.get(job.team, 1), job.since
@@ -126,10 +150,10 @@ class Shares:
 
     def reclaims(self, nodes: Iterable[Object], given_up: Collection[str] = ()) -> dict[Consumer, list[Consumer]]:
         """Returns who waits for guaranteed GPUs and can get them, each with the Jobs that must stop for that."""
-        usable = [node for node in nodes if node.is_ready and not node.spec.get("unschedulable")]
+        usable = usable_nodes(nodes)
         running = [consumer for consumer in self.all if consumer.state != "waiting"]
         found: dict[Consumer, list[Consumer]] = {}
-        room, left = _Room(self.gpu, usable, running, as_reserved=False), self.guarantees.copy()
+        room, left = Room(self.gpu, usable, running, as_reserved=False), self.guarantees.copy()
         # A served pod is beyond the guarantee only if that was lowered.
         for consumer in sorted(self.with_gpus("served", "guaranteed"), key=lambda consumer: consumer.without_room):
             left[consumer.team] -= consumer.gpus
@@ -138,13 +162,34 @@ class Shares:
                 found[consumer] = stopped
         left -= _by_team(self.with_gpus("borrowed"))
         gone = {job for stopped in found.values() for job in stopped}
-        room = _Room(self.gpu, usable, [consumer for consumer in running if consumer not in gone], as_reserved=True)
-        for job in self.with_gpus("waiting"):
-            is_due = job.gpus <= left[job.team] and job.uid not in given_up
+        room = Room(self.gpu, usable, [consumer for consumer in running if consumer not in gone], as_reserved=True)
+        for job in self.waiting:
+            is_due = 0 < job.gpus <= left[job.team] and job.uid not in given_up
             if is_due and (stopped := room.take(job, job.count)) is not None:
                 found[job] = stopped
                 left[job.team] -= job.gpus
         return found
+
+
+def usable_nodes(nodes: Iterable[Object]) -> list[Object]:
+    return [node for node in nodes if node.is_ready and not node.spec.get("unschedulable")]
+
+
+def _in_turns(waiting: Sequence[Consumer], running: Iterable[Consumer], hours: Mapping[str, float]) -> list[Consumer]:
+    """Gives each of a team's places to the next Job of the member who will have used the least by then."""
+    used = defaultdict(float, hours)
+    for job in running:
+        used[job.owner] += job.gpus * _HOURS_AHEAD
+    lines = defaultdict[str, dict[str, deque[Consumer]]](dict)
+    for job in waiting:
+        lines[job.team].setdefault(job.owner, deque()).append(job)
+    ordered = []
+    for team in (job.team for job in waiting):
+        _, _, owner = min((used[owner], line[0].rank, owner) for owner, line in lines[team].items() if line)
+        job = lines[team][owner].popleft()
+        used[owner] += max(job.gpus, 1) * _HOURS_AHEAD
+        ordered.append(job)
+    return ordered
 
 
 def _by_team(consumers: Iterable[Consumer]) -> Counter[str]:
@@ -161,7 +206,7 @@ def _covered(jobs: Iterable[Consumer], gpus: Mapping[str, int]) -> list[Consumer
     return found
 
 
-class _Room:
+class Room:
     """What is free on each node, as Kueue or as kube-scheduler sees it."""
 
     def __init__(self, gpu: str, nodes: Sequence[Object], running: Sequence[Consumer], *, as_reserved: bool) -> None:
@@ -180,22 +225,36 @@ class _Room:
         """Reserves room for so many pods, and returns the borrowers that lose theirs. None if that would not help."""
         allowed = [node.name for node in self._nodes if matches(claimant.template, node)]
         for guaranteed, borrowers in self._swaps(allowed, count):
-            for job in borrowers:
-                self._add(job, self._places[job], 1)
-            is_possible, borrowed, stopped = len(self._slots(claimant, allowed)) >= count, _by_team(borrowers), []
-            # Each gets its room back unless that is needed: first the team that borrows least, and its most urgent Job.
-            for job in sorted(borrowers, key=lambda job: (borrowed[job.team], job.team, job.rank)):
-                self._add(job, self._places[job], -1)
-                if is_possible and len(self._slots(claimant, allowed)) < count:
-                    self._add(job, self._places[job], 1)
-                    stopped.append(job)
-            if is_possible:
+            borrowed = _by_team(borrowers)
+            # First the team that borrows least is spared, and its most urgent Job.
+            candidates = sorted(borrowers, key=lambda job: (borrowed[job.team], job.team, job.rank))
+            if (stopped := self.displace(claimant, count, allowed, candidates)) is not None:
                 for job in (*guaranteed, *borrowers):
                     job.state = "guaranteed" if job in guaranteed else "borrowed"
                 self._guaranteed, self._borrowers = guaranteed, [job for job in borrowers if job not in stopped]
-                self._add(claimant, self._slots(claimant, allowed)[:count], -1)
                 return stopped
         return None
+
+    def displace(
+        self, claimant: Consumer, count: int, allowed: Sequence[str], candidates: Sequence[Consumer]
+    ) -> list[Consumer] | None:
+        """Reserves room for so many pods on the allowed nodes, and returns the candidates that lose theirs.
+
+        Each candidate in turn keeps its room unless that is needed. Returns None if all of them would not be enough.
+        """
+        for job in candidates:
+            self._add(job, self._places[job], 1)
+        is_possible = len(self._slots(claimant, allowed)) >= count
+        stopped = []
+        for job in candidates:
+            self._add(job, self._places[job], -1)
+            if is_possible and len(self._slots(claimant, allowed)) < count:
+                self._add(job, self._places[job], 1)
+                stopped.append(job)
+        if not is_possible:
+            return None
+        self._add(claimant, self._slots(claimant, allowed)[:count], -1)
+        return stopped
 
     def _swaps(self, allowed: Iterable[str], count: int) -> Iterator[tuple[list[Consumer], list[Consumer]]]:
         """Yields the guaranteed Jobs and the borrowers: as they are, and then with the guarantees moved off some nodes.

@@ -1,53 +1,15 @@
 """Guaranteed GPUs and GPU hours, on two nodes with two GPUs each. Each of two teams is guaranteed two."""
 
-import itertools
 import json
 
 import pytest
 
-from mlops_infra.addons.queue.programs import placement, teams, usage
+from mlops_infra.addons.queue.programs import exporters, placement
+from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
 from mlops_infra.kube.guarantees import Shares
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.web import RequestError
-
-GPU, CLOCK = "nvidia.com/gpu", itertools.count(10**6)
-GUARANTEES = {"vision": 2, "speech": 2}
-SETTINGS = {"gpu": GPU, "guarantees": GUARANTEES, "weights": dict.fromkeys(GUARANTEES, 1), "grace": 90}
-HEALTHY = {"allocatable": {"cpu": "8", GPU: "2", "pods": "110"}, "conditions": [{"type": "Ready", "status": "True"}]}
-NODES = [{"metadata": {"name": name, "labels": {"is": name}}, "status": HEALTHY} for name in "ab"]
-NO_ROOM = {"conditions": [{"type": "PodScheduled", "message": "2 Insufficient nvidia.com/gpu"}]}
-ONLY_B = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "is", "operator": "In", "values": ["b"]}]}]}
-ON_B = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": ONLY_B}}
-
-
-def named(name, **more):
-    team, _, name = name.partition("/")
-    stamps = {"creationTimestamp": str(next(CLOCK)), "resourceVersion": "1"}
-    return {"namespace": team, "name": name, "uid": name, **stamps, **more}
-
-
-def asking(gpus, cpu=1, resource=GPU, **spec):
-    return {"containers": [{"resources": {"requests": {resource: gpus, "cpu": cpu}}}], **spec}
-
-
-def pod(name, gpus, on="", resource=GPU, **meta):
-    spec, status = asking(gpus, resource=resource, nodeName=on), {"hostIP": on} if on else NO_ROOM
-    return [Object({"metadata": named(name, **meta), "spec": spec, "status": status})]
-
-
-def job(name, gpus, on="", *, count=1, priority=0, really=None, **spec):
-    """A Workload with its pods. `on` has the reserved node of each, and `really` their true ones."""
-    slices = [{"valuesPerLevel": [{"universal": node}], "podCounts": {"universal": 1}} for node in on]
-    admission = {"podSetAssignments": [{"count": len(on), "topologyAssignment": {"slices": slices}}]}
-    sets = [{"count": len(on) or count, "template": {"spec": asking(gpus, **spec)}}]
-    raw = {"metadata": named(name), "spec": {"queueName": "default", "priority": priority, "podSets": sets}}
-    notes = {"kueue.x-k8s.io/workload": raw["metadata"]["name"]}
-    pods = (pod(name, gpus, node, annotations=notes)[0] for node in really or on)
-    return [Object(raw | {"status": {"admission": admission} if on else {}}), *pods]
-
-
-def split(objects):
-    return [one for one in objects if "podSets" in one.spec], [one for one in objects if "podSets" not in one.spec]
+from queue_objects import GPU, GUARANTEES, NODES, ON_B, SETTINGS, StandInApi, asking, job, named, pod, split
 
 
 def shares(objects):
@@ -124,23 +86,6 @@ def test_a_priority_orders_only_its_own_team():
     assert [one.uid for one in shares(FULL + waiting).next_in_line({})] == ["idle", "urgent", "first"]
 
 
-class StandInApi:
-    def __init__(self):
-        self.patches, self.stored = [], None
-
-    def items(self, path):
-        return NODES if "nodes" in path else [{"metadata": {"name": "team-speech"}, "spec": {}}]
-
-    def patch(self, path, changes):
-        self.patches.append("evict" if "workloads" in path else "hold" if "borrowingLimit" in str(changes) else "free")
-
-    def get(self, _):
-        return self.stored
-
-    def call(self, _, __, body):
-        self.stored = body
-
-
 @pytest.fixture
 def clock(monkeypatch):
     now = [0]
@@ -148,13 +93,20 @@ def clock(monkeypatch):
     return now
 
 
+def effect_of(patch):
+    path, changes = patch
+    if "workloads" in path:
+        return "evict"
+    return "hold" if "borrowingLimit" in str(changes) else "free"
+
+
 def test_borrowing_pauses_first_and_not_for_ever(clock):
-    watcher, seen = teams.Teams(SETTINGS), []
+    watcher, seen = GpuWatch(SETTINGS), []
     for clock[0] in (0, 100, 200, 1000, 2000):
         watcher.watch(api := StandInApi(), *split(FULL + job("vision/new", 1)))
-        seen.append(" ".join(api.patches))
+        seen.append(" ".join(map(effect_of, api.patches)))
     assert seen == ["hold evict", "hold evict", "free", "free", "hold evict"]
-    assert "young" not in api.stored["data"]["json"], "other teams read the names of Jobs"
+    assert "young" not in json.dumps(api.published("mlops-queue")), "other teams read the names of Jobs"
 
 
 def test_a_job_gets_its_person_and_a_short_grace():
@@ -170,13 +122,13 @@ def test_gpu_seconds_outlast_a_restart_and_an_unknown_load_is_not_idle(clock, mo
         holders = (f'gpu_allocation_info{{gpu="0",uid="{uid}"}} 1' for uid in ("x", "y", "ended"))
         return "\n".join(('gpu_utilization_ratio{gpu="0"} 0.5', *holders)).encode()
 
-    monkeypatch.setattr(usage, "request", node_exporter)
+    monkeypatch.setattr(exporters, "request", node_exporter)
     pods = pod("vision/x", 1, "a", f"{GPU}.shared", annotations={"mlops/person": 'a"/b'})
     pods += pod("apps/y", 1, "a", f"{GPU}.shared") + pod("speech/z", 2, "b") + pod("speech/waits", 2)
     api = StandInApi()
     for _ in range(2):
-        counter = usage.Usage({"slices": {"a": 2}, "is_monitored": True})
+        counter = GpuWatch(SETTINGS | {"slices": {"a": 2}, "is_monitored": True})
         clock[0] += 20
-        counter.watch(api, pods + pod("speech/dead", 2, "b", deletionTimestamp="2020"))
-    (today,) = json.loads(api.stored["data"]["json"]).values()
+        counter.watch(api, [], pods + pod("speech/dead", 2, "b", deletionTimestamp="2020"))
+    (today,) = api.published("mlops-usage").values()
     assert today == {"vision/a__b": [20, 20, 10], "apps/unknown": [20, 20, 10], "speech/unknown": [80, 0, 0]}

@@ -28,6 +28,7 @@ __all__ = [
     "VERSION",
     "WORKLOADS",
     "guaranteed_resource",
+    "idle_limit",
     "kueue_objects",
     "preemption_grace",
 ]
@@ -73,6 +74,13 @@ def preemption_grace(cluster: Cluster) -> int:
     return 90 if any(team.gpus for team in cluster.teams) else 0
 
 
+def idle_limit(cluster: Cluster) -> int:
+    """The seconds for which all GPUs of a run may be idle while somebody waits for them. 0: no limit."""
+    if not cluster.ml.queue or cluster.ml.idle_gpus is None:
+        return 0
+    return seconds_of(cluster.ml.idle_gpus)
+
+
 def _sidecar_settings(cluster: Cluster) -> Manifest:
     return {
         "gpu": guaranteed_resource(cluster),
@@ -80,6 +88,8 @@ def _sidecar_settings(cluster: Cluster) -> Manifest:
         "weights": {name: cluster.ml.shares.get(name, 1) for name in cluster.user_namespaces},
         "slices": {host.name: host.gpu.share for host in cluster.nodes if host.gpu and host.gpu.share > 1},
         "grace": preemption_grace(cluster),
+        "is_fair": cluster.ml.fair_between_people,
+        "idle_gpus": idle_limit(cluster),
         "is_monitored": cluster.has_monitoring,
         "metrics_port": _METRICS_PORT,
     }

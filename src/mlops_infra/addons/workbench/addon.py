@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from mlops_infra.addons.ml.keeper import has_run_logins
 from mlops_infra.addons.ml.login import Login, schedule_logins, serving_logins
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
-from mlops_infra.addons.queue.kueue import preemption_grace
+from mlops_infra.addons.queue.kueue import idle_limit, preemption_grace
 from mlops_infra.addons.workbench import guards
 from mlops_infra.addons.workbench.host import HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
@@ -177,6 +177,7 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 claims=claims,
                 has_queue=cluster.ml.queue,
                 gpu_grace=preemption_grace(cluster),
+                idle_gpus=idle_limit(cluster),
                 has_node_keeper=True,
                 keeps_folders=True,
                 can_launch=True,

@@ -176,10 +176,12 @@ def _untainted_masters(a: Answers, with_gpu: list[NewHost]) -> list[NewHost]:
 def _ml_lines(a: Answers) -> list[str]:
     settings: dict[str, Any] = {"tracking": True, "registry": True, "queue": True}
     settings |= {"volume": a.store_size or Ml().volume, "quotas_count_artifacts": True}
+    settings |= {"fair_between_people": True, "idle_gpus": "2h"}
     prefix = "" if a.ml else "# "
     return [
         "# MLflow, S3, a registry and a queue for Jobs. They need `ingress.domain`, and three workers for a failover.",
         "# `volume` is the size of the object store for data sets and results. Both count towards a team's `storage`.",
+        "# People take turns at the GPUs, and a run with idle GPUs is stopped after `idle_gpus` if somebody waits.",
         f"{prefix}ml: {_flow(settings)}",
         f"{prefix}workbench: {{enabled: true}}   # mlops run, notebook and serve",
     ]

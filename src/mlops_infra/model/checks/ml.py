@@ -13,6 +13,7 @@ from mlops_infra.model.entrance import has_entrance
 from mlops_infra.model.releases.addons import traits
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
+from mlops_infra.model.sections.units import seconds_of
 
 __all__ = ["BUCKET", "check_ml", "check_store", "outdated_store"]
 
@@ -29,6 +30,13 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
         )
     if ml.queue and not teams:
         yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `teams` or `access.operator_namespaces`")
+    if ml.idle_gpus and seconds_of(ml.idle_gpus) < 60:
+        yield ConfigFinding(
+            ("ml", "idle_gpus"), "GPUs are not measured that often", "write `1m` or more"
+        )
+    for key, is_set in (("fair_between_people", ml.fair_between_people), ("idle_gpus", ml.idle_gpus)):
+        if is_set and not ml.queue:
+            yield ConfigFinding(("ml", key), "it has no effect without the queue", "set `ml.queue: true`", warning=True)
     if cluster.workbench.enabled and not (ml.tracking and teams):
         hint = "set `teams` or `access.operator_namespaces`" if ml.tracking else "set `ml.tracking: true`"
         yield ConfigFinding(("workbench", "enabled"), "`mlops` needs MLflow, and a namespace for its runs", hint)

@@ -144,6 +144,12 @@ class Ml(Section):
     """Kueue: Jobs of operators and teams wait until all their pods fit."""
     shares: dict[NamespaceName, Annotated[int, Field(ge=1, le=1000)]] = Field(default_factory=dict)
     """The weights of these namespaces when Jobs of several wait. Default: 1 each."""
+    fair_between_people: bool = False
+    """Within a namespace, the next free GPU goes to the person who has held the fewest lately, and `--priority` orders
+    only a person's own runs. It needs `queue`. `init` writes `true`."""
+    idle_gpus: Span | None = None
+    """A run or notebook whose GPUs have all been idle for this long is warned, and is stopped with its files saved if
+    somebody waits for them. It needs `queue`. `init` writes `2h`. Default: none is stopped."""
     job_start_timeout: Span = "30m"
     """The time for a Job's pods to pull their images and run their init containers. Then the Job is queued again."""
     job_start_retries: Annotated[int, Field(ge=0, le=1000)] = 10

@@ -1,6 +1,6 @@
 """Kueue's sidecar: serves the webhooks, and tells Kueue of freed room, moved volumes and failed indexes.
 
-Beside the replica that leads, it also runs teams.py, usage.py, pauses.py and orphans.py.
+Beside the replica that leads, it also runs gpu_watch.py, pauses.py and orphans.py.
 
 The arguments are the port, the directory of Kueue's certificate, and the name of the root Cohort.
 """
@@ -14,11 +14,10 @@ import threading
 import time
 from pathlib import Path
 
+from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
 from mlops_infra.addons.queue.programs.orphans import end_orphans
 from mlops_infra.addons.queue.programs.pauses import pause_and_resume
 from mlops_infra.addons.queue.programs.placement import KUEUE, has_moved
-from mlops_infra.addons.queue.programs.teams import Teams
-from mlops_infra.addons.queue.programs.usage import Usage
 from mlops_infra.addons.queue.programs.webhooks import WebhookServer
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api, path_of
@@ -92,7 +91,7 @@ def watch(api: Api, since: str) -> set[str]:
     return {change["type"] for change in api.changes(path, timeout=15)}
 
 
-def watch_gpus(api: Api, teams: Teams, usage: Usage) -> None:
+def watch_gpus(api: Api, gpus: GpuWatch) -> None:
     while True:
         start = time.thread_time()
         try:
@@ -101,10 +100,11 @@ def watch_gpus(api: Api, teams: Teams, usage: Usage) -> None:
                 # The pods first: one whose Workload is not listed counts as outside the queue.
                 pods = [Object(pod) for pod in api.call("GET", _PODS)["items"]]
                 workloads = [Object(workload) for workload in api.items(f"{KUEUE}/workloads")]
-                teams.watch(api, workloads, pods)
-                usage.watch(api, pods)
+                gpus.watch(api, workloads, pods)
                 pause_and_resume(api, workloads, pods)
                 end_orphans(api, workloads, pods)
+            else:
+                gpus.idle.gauges = {}
         except RequestError as error:
             log.warning("%s", error)
         except Exception:  # One odd object must not take the webhooks down.
@@ -122,11 +122,11 @@ def main(port: str, certificates: str, cohort: str) -> None:
     logging.basicConfig(format="%(asctime)s %(message)s")
     exit_at_sigterm()
     api, settings = Api(), json.loads(SETTINGS.read_text("utf-8"))
-    usage = Usage(settings)
-    MetricsServer(settings["metrics_port"], lambda _: as_text(usage.totals), _Metrics).serve_in_background()
+    gpus = GpuWatch(settings)
+    MetricsServer(settings["metrics_port"], lambda _: as_text(gpus.samples), _Metrics).serve_in_background()
     webhooks = WebhookServer(int(port), Path(certificates), api, settings)
     threading.Thread(target=webhooks.serve_forever, daemon=True).start()
-    threading.Thread(target=watch_gpus, args=(api, Teams(settings), usage), daemon=True).start()
+    threading.Thread(target=watch_gpus, args=(api, gpus), daemon=True).start()
     since = ""
     for turn in itertools.count():
         try:

@@ -1,31 +1,19 @@
-"""Gives teams their guaranteed GPUs back, and publishes what every team may know about the queue."""
+"""Gives teams their guaranteed GPUs back."""
 
-import json
 import logging
 import time
-from itertools import islice
+from collections.abc import Sequence
 
 from mlops_infra.addons.queue.programs.placement import KUEUE
-from mlops_infra.kube.fit import is_of_platform, used_on_nodes
-from mlops_infra.kube.guarantees import JOB_UID, Consumer, Shares, person_of
+from mlops_infra.kube.guarantees import Consumer, Shares
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.api import Api, path_of
+from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.web import Json
 
-CONFIG_MAPS = path_of("kueue-system", "configmaps")
 _START_TIMEOUT, _PAUSE = 180, 1800
 """Who has not started within the first number of seconds lacks something else, such as a volume. It then stops nobody
 until the second has passed."""
 log = logging.getLogger("sidecar")
-
-
-def publish(api: Api, name: str, stored: Json | None, content: Json) -> None:
-    """Replaces the ConfigMap `stored`. That fails if another replica has changed it meanwhile."""
-    data = {"json": json.dumps(content, default=str, separators=(",", ":"), sort_keys=True)}
-    if stored is None:
-        api.call("POST", CONFIG_MAPS, {"metadata": {"name": name}, "data": data})
-    elif stored.get("data") != data:
-        api.call("PUT", f"{CONFIG_MAPS}/{name}", stored | {"data": data})
 
 
 class Teams:
@@ -34,33 +22,12 @@ class Teams:
         self.claims: dict[str, float] = {}
         """When room was first made for each Job or pod that still waits for it."""
 
-    def watch(self, api: Api, workloads: list[Object], pods: list[Object]) -> None:
-        shares = Shares(self.settings["gpu"], self.settings["guarantees"], workloads, pods)
-        due = self.reclaim(api, shares) if shares.guarantees else []
-        running = shares.with_gpus("served", "guaranteed", "borrowed")
-        # A ConfigMap holds 1 MiB.
-        listed = (*running, *islice(shares.next_in_line(self.settings["weights"]), 1000))
-        queue = [
-            {
-                "team": consumer.team,
-                "person": person_of(consumer.template),
-                "gpus": consumer.gpus,
-                "state": consumer.state,
-            }
-            | {"job": consumer.source.labels.get(JOB_UID, "")}
-            for consumer in listed
-        ]
-        board: Json = {"guarantees": shares.guarantees, "queue": queue, "used": used_on_nodes(pods)}
-        board["platform"] = used_on_nodes(filter(is_of_platform, pods))
-        board["due"] = [consumer.source.labels.get(JOB_UID, "") for consumer in due]
-        publish(api, "mlops-queue", api.get(f"{CONFIG_MAPS}/mlops-queue"), board)
-
-    def reclaim(self, api: Api, shares: Shares) -> list[Consumer]:
+    def reclaim(self, api: Api, shares: Shares, nodes: Sequence[Object]) -> list[Consumer]:
         """Returns those for whom room is made."""
         now = time.monotonic()
         waiting = {consumer.uid for consumer in shares.all if consumer.state == "waiting" or consumer.without_room}
         given_up = {uid: at for uid, at in self.claims.items() if uid in waiting and _START_TIMEOUT < now - at < _PAUSE}
-        found = shares.reclaims(map(Object, api.items("/api/v1/nodes")), given_up)
+        found = shares.reclaims(nodes, given_up)
         # First, or Kueue would give the freed GPUs to the next borrower.
         self.set_quotas(api, shares, may_borrow=not found)
         for claimant, jobs in found.items():

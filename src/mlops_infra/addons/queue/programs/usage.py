@@ -1,42 +1,43 @@
 """Counts for each day, team and person how long GPUs were held, and how long they worked."""
 
 import json
-import re
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Container, Iterator, Mapping
 
-from mlops_infra.addons.queue.programs.teams import CONFIG_MAPS, publish
+from mlops_infra.addons.queue.programs.config_maps import CONFIG_MAPS, publish
+from mlops_infra.addons.queue.programs.exporters import PERIOD
+from mlops_infra.kube.cards import NodeMetrics
 from mlops_infra.kube.fit import requests_of
 from mlops_infra.kube.guarantees import person_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json, RequestError, address, request
+from mlops_infra.pod.common.web import Json
 
-_PERIOD, _LONGEST = 15, 120
-"""Seconds between two samples. After a longer gap it is not known who held what."""
+_LONGEST = 120
+"""After a longer gap between two samples it is not known who held what."""
 _DAYS, _BYTES = 400, 900_000
+_RECENT_DAYS = 7
 _NAMES = ("held", "measured", "used")
 
 
-def loads_of(metrics: str, pods: set[str]) -> dict[str, float]:
+def loads_of(metrics: NodeMetrics, pods: Container[str]) -> dict[str, float]:
     """Returns the busy GPUs of these pods by UID, from a node's metrics. Pods on one GPU share its load equally."""
-    busy = dict(re.findall(r'(?m)^gpu_utilization_ratio\{gpu="(\d+)"\} (\S+)', metrics))
-    named = re.findall(r'(?m)^gpu_allocation_info\{gpu="(\d+)",uid="([\w-]+)"\}', metrics)
+    busy = {index: gpu.load for index, gpu in metrics.gpus.items() if gpu.load is not None}
     # The kubelet forgets an ended pod only when it gives out the next GPU.
-    pairs = [(gpu, uid) for gpu, uid in named if uid in pods and gpu in busy]
+    pairs = [(gpu, uid) for gpu, uid in metrics.allocations if uid in pods and gpu in busy]
     sharing, loads = Counter(gpu for gpu, _ in pairs), defaultdict[str, float](float)
     for gpu, uid in pairs:
-        loads[uid] += float(busy[gpu]) / sharing[gpu]
+        loads[uid] += busy[gpu] / sharing[gpu]
     return dict(loads)
 
 
-def _metrics(host: str) -> str:
-    try:
-        return request("GET", f"http://{address(host, 9100)}/metrics?collect[]=textfile", timeout=2).decode()
-    except RequestError:
-        return ""  # This time counts as not measured.
+def _day(days_ago: int) -> str:
+    return time.strftime("%Y-%m-%d", time.gmtime(time.time() - days_ago * 86400))
+
+
+def _days_in(stored: Json | None) -> Json:
+    return dict(json.loads(stored["data"]["json"])) if stored else {}
 
 
 class Usage:
@@ -46,37 +47,53 @@ class Usage:
         self.settings, self.sampled = settings, time.monotonic()
         self.totals: dict[str, float] = defaultdict(float)
         """Prometheus' counters."""
+        self._days: Json = {}
+        self._days_at = float("-inf")
 
-    def watch(self, api: Api, pods: list[Object]) -> None:
+    def recent_hours(self, api: Api) -> dict[str, float]:
+        """Returns the GPU hours that each "TEAM/PERSON" has held lately. Each day counts half as much as the next."""
+        # Another replica may have counted since this one did.
+        if time.monotonic() - self._days_at > _LONGEST:
+            self._remember(_days_in(api.get(f"{CONFIG_MAPS}/mlops-usage")))
+        hours = defaultdict[str, float](float)
+        for age in range(_RECENT_DAYS):
+            for name, (held, *_) in self._days.get(_day(age), {}).items():
+                hours[name] += held / 3600 / 2**age
+        return hours
+
+    def _remember(self, days: Json) -> None:
+        self._days = days
+        self._days_at = time.monotonic()
+
+    def watch(self, api: Api, pods: list[Object], metrics: Mapping[str, NodeMetrics]) -> None:
         now = time.monotonic()
         seconds = now - self.sampled
-        if seconds < _PERIOD:
+        if seconds < PERIOD:
             return
         if seconds >= _LONGEST:
-            seconds = _PERIOD
-        samples = list(self.samples(pods, seconds))
+            seconds = PERIOD
+        samples = list(self.samples(pods, metrics, seconds))
         if samples:
             stored = api.get(f"{CONFIG_MAPS}/mlops-usage")
-            days = json.loads(stored["data"]["json"]) if stored else {}
-            today = days.setdefault(time.strftime("%Y-%m-%d", time.gmtime()), {})
+            days = _days_in(stored)
+            today = days.setdefault(_day(0), {})
             for team, person, amounts in samples:
                 before = today.get(f"{team}/{person}", (0, 0, 0))
                 today[f"{team}/{person}"] = [round(old + new, 1) for old, new in zip(before, amounts, strict=True)]
             while len(days) > _DAYS or len(json.dumps(days)) > _BYTES:
                 del days[min(days)]
             publish(api, "mlops-usage", stored, days)
+            self._remember(days)
         self.sampled = now
         for team, person, amounts in samples:
             for name, amount in zip(_NAMES, amounts, strict=True):
                 self.totals[f'mlops_gpu_{name}_seconds_total{{team="{team}",person="{person}"}}'] += amount
 
-    def samples(self, pods: list[Object], seconds: float) -> Iterator[tuple[str, str, tuple[float, float, float]]]:
+    def samples(
+        self, pods: list[Object], metrics: Mapping[str, NodeMetrics], seconds: float
+    ) -> Iterator[tuple[str, str, tuple[float, float, float]]]:
         holders = {pod.metadata["uid"]: pod for pod in pods if self.held(pod)}
-        hosts: set[str] = set()
-        if self.settings["is_monitored"]:
-            hosts = {pod.status["hostIP"] for pod in holders.values()}
-        with ThreadPoolExecutor(16) as pool:
-            loads = dict(pair for text in pool.map(_metrics, hosts) for pair in loads_of(text, set(holders)).items())
+        loads = dict(pair for of_node in metrics.values() for pair in loads_of(of_node, holders).items())
         for uid, pod in holders.items():
             held = self.held(pod) * seconds
             measured = held if uid in loads else 0.0
