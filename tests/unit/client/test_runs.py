@@ -123,6 +123,7 @@ def test_a_submission_needs_few_round_trips_and_shows_no_secret(platform, client
         (Options(priority="high"), "which this platform lacks"),
         (Options(secrets=["NOT_SET_HERE"]), "is not set"),
         (Options(data=["s3://datasets/a:/data"]), "has no key"),
+        (Options(data=["s3://datasets/a:/data"], env={"AWS_BUCKET": "of-the-project"}), "has no key"),
         (Options(packages=["a @ https://user:password@example.test/a.whl"]), "has a password"),
     ],
 )

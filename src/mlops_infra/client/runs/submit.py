@@ -317,7 +317,7 @@ class Submission:
     def _check_data(self, recipe: Recipe) -> None:
         """Finds a wrong name before the run has waited for its GPUs. Only the pod may reach another store."""
         variables = self.session.login.variables
-        if any(name.startswith("AWS_") for name in (*recipe.env, *recipe.secrets)):
+        if recipe.has_own_store:
             return
         to_be_copied = {recipe.weights.url} if recipe.weights else set()
         for url in {address for address in recipe.data.values() if not is_folder(address)} - to_be_copied:

@@ -8,11 +8,16 @@ number, and does not check it.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, TypeVar
 
 FORMAT = 1
+_OF_A_STORE = re.compile(
+    r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|ENDPOINT_URL\w*|(DEFAULT_)?(REGION|PROFILE)|CA_BUNDLE|\w+_FILE)"
+)
+"""The variables that choose an S3 store or a login. Others, such as AWS_BUCKET, are a project's own."""
 
 SETTINGS_MAP, SETTINGS_FILE = "mlops-workbench", "settings.json"
 """The ConfigMap that `up` puts into each namespace, and its key with the `Settings`."""
@@ -278,6 +283,11 @@ class Recipe:
     def copies(self) -> int:
         """The number of its own pods."""
         return self.nodes if self.has_program else 1
+
+    @property
+    def has_own_store(self) -> bool:
+        """Whether the user has replaced the platform's settings for S3."""
+        return any(map(_OF_A_STORE.fullmatch, (*self.env, *self.secrets)))
 
     @property
     def launches(self) -> bool:

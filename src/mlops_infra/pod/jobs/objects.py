@@ -268,7 +268,7 @@ def _program(order: Order, settings: Settings, grace: int) -> Json:
             team=settings.team,
             schedule=recipe.tags.get(SCHEDULE_TAG, ""),
             mlflow_url=recipe.client.mlflow_url,
-            has_own_store=any(name.startswith("AWS_") for name in (*recipe.env, *recipe.secrets)),
+            has_own_store=recipe.has_own_store,
         ).to_json()
     image = recipe.image or with_python_of(settings.image, recipe.python)
     command = ["sh", "-c", shell_script(CONTROL, DRIVER), "sh", *recipe.command]
