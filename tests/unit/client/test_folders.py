@@ -140,6 +140,13 @@ def test_links_are_followed_as_the_program_would(write, files, said):
         folder_check.check_folders({"/data": "texts-2"}, pytest.fail)
 
 
+def test_a_file_at_the_top_hides_no_broken_link_below(write):
+    write({"texts/README": "", "texts/train/a.jpg": Path("/mnt/nas/a.jpg")}, "folders")
+    said = []
+    folder_check.check_folders({"/data": "texts"}, said.append)
+    assert "/data/train/a.jpg is a link to /mnt/nas/a.jpg" in said[0]
+
+
 @pytest.mark.parametrize("target", ["/other/far/a", "../../srv/sets/linked/a", "/bucket/a", "/shared/a"])
 def test_a_link_may_lead_to_another_mount(write, target):
     write({"texts/train/a": Path(target)}, "folders")

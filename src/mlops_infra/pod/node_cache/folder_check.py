@@ -155,11 +155,15 @@ def _check_entries(address: str, top: PurePosixPath, mounts: _Mounts, say: Calla
 
 
 def _search(top: PurePosixPath, mounts: _Mounts) -> _Findings:
-    """Returns what the program has at the top of a folder, and below it up to the first readable file."""
+    """Returns what the program has at the top of a folder, and below it up to the first readable file.
+
+    A file at the top does not end the search, because it may be only a README.
+    """
     found = _Findings()
     folders = [top]
     seen = {top}
-    while folders and not found.has_file and found.entries < _MOST_ENTRIES:
+    has_inner_file = False
+    while folders and not has_inner_file and found.entries < _MOST_ENTRIES:
         folder = folders.pop()
         entries = _entries(mounts.place_of(folder))
         if len(entries) >= _SAMPLE:
@@ -167,8 +171,9 @@ def _search(top: PurePosixPath, mounts: _Mounts) -> _Findings:
         for entry in entries:
             found.entries += 1
             target = mounts.target_of(folder, entry.name)
+            is_file = False
             if target and mounts.is_unchecked(target):
-                found.has_file = True
+                is_file = True
             elif not target or not mounts.has(target):
                 if entry.is_symlink():
                     problem = f"{folder / entry.name} is a link to {entry.readlink()}, which the pod does not have"
@@ -176,11 +181,13 @@ def _search(top: PurePosixPath, mounts: _Mounts) -> _Findings:
             elif problem := _why_unreadable(mounts.place_of(target)):
                 found.faults.append((f"{folder / entry.name} {problem}", _OTHER_MODE))
             elif mounts.place_of(target).is_file():
-                found.has_file = True
+                is_file = True
             elif mounts.place_of(target).is_dir() and target not in seen:
                 seen.add(target)
                 folders.append(target)
-            if found.has_file and folder != top:
+            found.has_file = found.has_file or is_file
+            if is_file and folder != top:
+                has_inner_file = True
                 break
     if folders:
         found.is_complete = False
