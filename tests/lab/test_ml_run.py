@@ -74,7 +74,7 @@ def test_a_run_uses_mlflow_and_s3_and_can_be_repeated(ada):
     ada.mirror()
     run = ada.json("run", "python", "train.py")
     data = ada.tracked(run["run"])["data"]
-    assert [one["key"] for one in data["metrics"]] == ["loss"]
+    assert [one["key"] for one in data["metrics"] if not one["key"].startswith("system/")] == ["loss"]
     assert {"key": "mlflow.source.git.commit", "value": ada.shell("git rev-parse HEAD").strip()} in data["tags"]
     ada.write("train.py", "raise SystemExit(3)")
     assert "first version True" in ada("run", "--again", run["id"]).stdout

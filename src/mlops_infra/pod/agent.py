@@ -32,9 +32,10 @@ from mlops_infra.pod.common.job import (
     is_leaving,
     state_of,
 )
+from mlops_infra.pod.common.load import STOPPED_AS_IDLE
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.program import Program
-from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
+from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, IDLE_TAG, Tracking, tags_of
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explain_packages, last_output
@@ -47,6 +48,7 @@ from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
 from mlops_infra.pod.jobs.stored_weights import StoredWeights
 from mlops_infra.pod.jobs.sweep import RunningSweep
+from mlops_infra.pod.measuring.monitor import Monitor
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
 from mlops_infra.pod.node_cache.folder_check import check_folders_of_run
@@ -75,6 +77,7 @@ class Agent:
         self.waiting = Waiting(self.job, self.tracking, self.log.say, has_gpus=self.has_gpus)
         self.keeping: Keeping | None = None
         self.installed: Installed | None = None
+        self.monitor: Monitor | None = None
         self.home, self.view = Home(self.log.say), cache.view_of(self.job.pod_name)
         self.pruning = Thread(target=cache.prune, args=(order.cache_size,), daemon=True)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
@@ -258,6 +261,8 @@ class Agent:
                 self.log.say("the program's container did not start, so the run continues in a new pod")
                 self.job.start_again()
         keeping.start_saving(program)
+        self.monitor = Monitor(self.order, self.job, program, self.log.say)
+        self.monitor.start()
         Thread(target=watch_disk, args=(SCRATCH, self.job.take_blame_for_disk), daemon=True).start()
         idle = IdleWatch(self.recipe.idle, CODE, self.log) if self.recipe.kind == "notebook" else None
         while not program.ended.wait(_LOG_SAVED_EVERY):
@@ -309,27 +314,43 @@ class Agent:
         if self.recipe.launches and status in ("KILLED", "FAILED"):
             stop_children(self.job.api, self.tracking, self.job.id)
 
+    def close_log(self, result: Result) -> None:
+        """Says what the program has used, and what has ended it."""
+        if self.monitor:
+            self.monitor.conclude(has_failed=bool(result.exit_code) and not self.program.was_stopped)
+        if result.problem and not self.job.stopping.is_set():
+            self.log.say(result.problem)
+
+    def keep_reason(self, why_idle: str) -> None:
+        """Lets MLflow tell after the Job is gone that the run was stopped for its idle GPUs, if it was."""
+        if why_idle:
+            with suppress(RequestError):
+                self.tracking.post("runs/set-tag", run_id=self.identity.run, key=IDLE_TAG, value=why_idle)
+
     def finish(self, result: Result) -> int:
         """Saves everything, and reports the result unless another pod goes on. Returns this container's exit code."""
         job, keeping = self.job, self.keeping
-        if result.problem and not job.stopping.is_set():
-            self.log.say(result.problem)
-        lost = keeping.finish(self.ending()) if keeping else ""
+        # Like the diagnosis, this reads the end of the log, so it comes before our own last lines.
+        ending = self.ending()
+        self.close_log(result)
+        lost = keeping.finish(ending) if keeping else ""
         # If it gave up while the API is away, the Job would run the program again.
         job.api.server.retry_seconds = float("inf")
         if result.exit_code:
             leave_if_peer_is_lost(job)
         pod, present_job = job.pods().get(job.pod_name), job.api("GET", f"jobs/{job.name}")
         is_complete = not (result.exit_code or lost or self.program.was_stopped) and job.size == 1
-        is_stopped = not is_complete and (job.stopping.is_set() or pod is None or is_leaving(pod))
+        why_idle = present_job["metadata"]["annotations"].get(STOPPED_AS_IDLE, "") if present_job else ""
+        is_stopped = not is_complete and (job.stopping.is_set() or pod is None or is_leaving(pod) or bool(why_idle))
         if lost and not result.exit_code:
             result = Result(1, f"Not all results were saved: {lost[:2000]}")
         may_report = present_job is not None and not Result.of_job(present_job) and not is_stopped
         # One copy that succeeds does not decide for the others.
         reports = may_report and (bool(result.exit_code) or job.size == 1)
-        if present_job is None:
+        if present_job is None or (why_idle and is_stopped):
             status = "KILLED"
-        elif "FailureTarget" in conditions(present_job) or (result.exit_code and not is_stopped):
+            self.keep_reason(why_idle)
+        elif ("FailureTarget" in conditions(present_job) and not why_idle) or (result.exit_code and not is_stopped):
             status = "FAILED"
         elif may_report and job.rank == "0":
             status = "FINISHED"

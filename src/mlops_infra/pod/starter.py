@@ -23,6 +23,7 @@ from mlops_infra.pod.common.job import (
     exit_code_of,
     has_ended,
     refuse_missing_images,
+    why_stopped_as_idle,
 )
 from mlops_infra.pod.common.store_needs import UnreadableNeedsError
 from mlops_infra.pod.common.text import say
@@ -128,7 +129,7 @@ class Starter:
         if job := self._api("GET", f"jobs/{self._job_name}"):
             self._has_seen_job = True
             if (code := exit_code_of(job)) is not None:
-                return Result.of_job(job) or Result(code)
+                return Result.of_job(job) or Result(code, why_stopped_as_idle(job))
             if not job["spec"].get("suspend") and not job["status"].get("ready"):
                 refuse_missing_images(self._api("GET", "pods", labelSelector=f"{ID}={self._id}")["items"])
             return None
@@ -143,7 +144,8 @@ class Starter:
         for job in inner:
             if (code := exit_code_of(job)) and IS_SEEN not in job["metadata"]["annotations"]:
                 id_ = job["metadata"]["labels"][ID]
-                return Result(code, f"The detached run {id_} has failed.", f"mlops logs {id_}")
+                ending = "was stopped" if why_stopped_as_idle(job) else "has failed"
+                return Result(code, f"The detached run {id_} {ending}.", f"mlops logs {id_}")
         return None
 
     def _start_if_wanted(self) -> bool:

@@ -57,6 +57,10 @@ def merge(target, patch):
 
 
 def is_selected(resource, selector):
+    return all(_has_label(resource, part) for part in re.split(r",(?![^(]*\))", selector))
+
+
+def _has_label(resource, selector):
     key, _, values = re.fullmatch(r"([^= ]*)(=| in )?(.*)", selector).groups()
     value = resource["metadata"].get("labels", {}).get(key)
     return not key or (value in values.strip("()").split(",") if values else value is not None)
@@ -69,6 +73,7 @@ class StandInKubernetes(dict):
     """
 
     namespace = "apps"
+    is_operator = True
 
     def __init__(self):
         self.server, self.requests = SimpleNamespace(url="https://kubernetes", retry_seconds=0), []
@@ -78,6 +83,8 @@ class StandInKubernetes(dict):
         self.requests.append(f"{method} {what}")
         self.before(method, what)
         body = deepcopy(body)
+        if what == "selfsubjectaccessreviews":
+            return {"status": {"allowed": self.is_operator}}
         if method == "POST":
             return self._create(f"{what}/{body['metadata']['name']}", body, is_dry=bool(dryRun))
         if "/" not in what:
@@ -169,6 +176,8 @@ class StandInMlflow(StandInStore):
             return {"run": self.runs[-1]}
         if endpoint == "runs/update":
             self.runs[int(fields["run_id"], 16)]["info"]["status"] = fields["status"]
+        elif endpoint == "runs/log-batch":
+            self.runs[int(fields["run_id"], 16)]["data"].setdefault("metrics", []).extend(fields["metrics"])
         elif endpoint == "runs/delete-tag":
             data = self.runs[int(fields["run_id"], 16)]["data"]
             data["tags"] = [tag for tag in data["tags"] if tag["key"] != fields["key"]]

@@ -24,6 +24,7 @@ from mlops_infra.pod import starter
 from mlops_infra.pod.common import contract
 from mlops_infra.pod.common.contract import RESULT, Result
 from mlops_infra.pod.common.job import PARENT, Job, exit_code_of
+from mlops_infra.pod.common.load import STOPPED_AS_IDLE
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.jobs import children, schedule
 from mlops_infra.pod.jobs.objects import manifest
@@ -170,8 +171,26 @@ def lose_the_image(platform, job):
     }
 
 
+def stop_for_idle_gpus(platform, job):
+    job["metadata"]["annotations"][STOPPED_AS_IDLE] = "It was stopped, because its GPUs were idle."
+    job["status"]["conditions"] = [{"type": "Failed", "status": "True", "reason": "DeadlineExceeded"}]
+
+
+def test_a_sweep_lists_an_idle_run_as_stopped(platform, client):
+    sweep = client.sweep(["exit", "{n}"], {"n": [0]}, PLAIN)
+    at_its_second_look(platform, stop_for_idle_gpus)
+    platform.run_pod(sweep)
+    (log,) = client.logs(sweep).values()
+    assert "(n=0) was stopped" in log and "124" not in log.split()
+
+
 @pytest.mark.parametrize(
-    ("action", "reason"), [(stop_but_let_it_finish_in_mlflow, "stopped"), (lose_the_image, "debain cannot be pulled")]
+    ("action", "reason"),
+    [
+        (stop_but_let_it_finish_in_mlflow, "stopped"),
+        (stop_for_idle_gpus, "stopped"),
+        (lose_the_image, "debain cannot be pulled"),
+    ],
 )
 def test_a_sweep_and_a_schedule_fail_if_their_run_is_stopped_or_has_no_image(
     platform, client, monkeypatch, action, reason
@@ -383,14 +402,19 @@ def test_a_chain_finds_its_runs_again_and_stops_them(platform, client, monkeypat
     assert not runs_under_way(platform)
 
 
-@pytest.mark.parametrize(("waits", "code"), [(False, 7), (True, 0)])
+@pytest.mark.parametrize(
+    ("is_idle", "waits", "code"), [(False, False, 7), (False, True, 0), (True, False, 1), (True, True, 0)]
+)
 def test_a_time_fails_with_an_inner_run_unless_its_script_has_waited_for_that(
-    platform, client, monkeypatch, tmp_path, waits, code
+    platform, client, monkeypatch, tmp_path, is_idle, waits, code
 ):
     def script(platform, outer):
         enter(monkeypatch, run_of(outer), tmp_path / "pod", "nightly")
         inner = client.run(["train"], PLAIN)
-        end(platform, platform.kubernetes[f"jobs/{inner.job}"], 7)
+        if is_idle:
+            stop_for_idle_gpus(platform, platform.kubernetes[f"jobs/{inner.job}"])
+        else:
+            end(platform, platform.kubernetes[f"jobs/{inner.job}"], 7)
         if waits:
             client.wait(inner)
         end(platform, outer, 0)

@@ -101,9 +101,10 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
     screen.answer(shape)
     if run.reason:
         reason = run.reason.splitlines()[0]
-        brief = f"{run.id} has failed. {reason}"
+        ending = "was stopped" if run.state == "stopped" else "has failed"
+        brief = f"{run.id} {ending}. {reason}"
         if screen.has_just_shown(reason):
-            brief = f"{run.id} has failed for the reason above."
+            brief = f"{run.id} {ending} for the reason above."
         show(InfraError(brief, remedy=run.remedy), err=sys.stderr)
     elif run.state != "finished":
         screen.say(

@@ -178,7 +178,8 @@ class Follower:
 
     def _note_seen_failure(self) -> None:
         """Leaves it to the script of a schedule what a failure of its inner run means."""
-        if self.run.state == "failed" and (outer := outer_run()) and outer.schedule and outer.id == self.run.parent:
+        has_failed = self.run.state == "failed" or (self.run.state == "stopped" and self.run.exit_code)
+        if has_failed and (outer := outer_run()) and outer.schedule and outer.id == self.run.parent:
             self.session.api("PATCH", f"jobs/{self.run.job}", {"metadata": {"annotations": {IS_SEEN: "true"}}})
 
     def _explain(self, job: Json) -> None:

@@ -24,10 +24,20 @@ from mlops_infra.kube.queue import queued_jobs, why_not_running
 from mlops_infra.pod.common.contract import ABOUT, ORDER, WITH_PROGRAM, Result
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.folders import CLAIM_PREFIX
-from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, failure_of, has_ended, has_job_ended, is_final
+from mlops_infra.pod.common.job import (
+    ID,
+    PARENT_TAG,
+    TIMED_OUT,
+    WAITS,
+    failure_of,
+    has_ended,
+    has_job_ended,
+    is_final,
+    why_stopped_as_idle,
+)
 from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.text import span_text
-from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
+from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
@@ -116,6 +126,8 @@ def run_of(job: Json) -> Run:
     if result := Result.of_job(job):
         state = "failed" if result.exit_code else "finished"
         return replace(run, state=state, exit_code=result.exit_code, reason=result.problem, remedy=result.remedy)
+    if reason := why_stopped_as_idle(job):
+        return _stopped_as_idle(run, reason)
     if failure := failure_of(job):
         run = replace(run, state="failed", remedy=f"To resume from its files: mlops run --resume {run.id}")
         if failure["reason"] == "DeadlineExceeded":
@@ -127,6 +139,13 @@ def run_of(job: Json) -> Run:
     if WAITS in annotations:
         return replace(run, state="waiting", reason=annotations[WAITS])
     return replace(run, reason=annotations.get(PROGRESS, "")) if run.state == "running" else run
+
+
+def _stopped_as_idle(run: Run, reason: str) -> Run:
+    remedy = f"To resume from its files: mlops run --resume {run.id}"
+    if run.kind == "notebook":
+        remedy = f"To go on with its files: mlops pull {run.id} && mlops notebook --gpus {run.gpus}"
+    return replace(run, state="stopped", exit_code=1, reason=reason, remedy=remedy)
 
 
 def notes_by_run(session: Session) -> dict[str, list[Note]]:
@@ -399,7 +418,7 @@ def _noted(note: Note) -> Run:
 def run_in_mlflow(found: Json) -> Run:
     """Returns a run whose Job is gone."""
     tags, info = tags_of(found), found["info"]
-    return Run(
+    run = Run(
         id=tags["mlops.id"],
         kind=tags["mlops.kind"],
         name=tags.get("mlops.name", ""),
@@ -417,3 +436,4 @@ def run_in_mlflow(found: Json) -> Run:
         state={"FINISHED": "finished", "FAILED": "failed"}.get(info["status"], "stopped"),
         exit_code=int(tags[EXIT_CODE]) if EXIT_CODE in tags else None,
     )
+    return _stopped_as_idle(run, tags[IDLE_TAG]) if IDLE_TAG in tags else run

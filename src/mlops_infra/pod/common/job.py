@@ -11,6 +11,7 @@ from typing import NoReturn
 from mlops_infra.pod.common.api import Api, conditions
 from mlops_infra.pod.common.contract import RESULT, Order, Result
 from mlops_infra.pod.common.folders import folder_names
+from mlops_infra.pod.common.load import STOPPED_AS_IDLE
 from mlops_infra.pod.common.lost_pods import free_lost_pods, is_lost
 from mlops_infra.pod.common.web import Json
 
@@ -56,6 +57,13 @@ def failure_of(job: Json) -> Json | None:
     return holding.get("Failed") or holding.get("FailureTarget")
 
 
+def why_stopped_as_idle(job: Json) -> str:
+    """Returns the reason if a Job has ended because its GPUs were idle. To Kubernetes that is a time limit."""
+    if not failure_of(job) or Result.of_job(job):
+        return ""
+    return str(job["metadata"].get("annotations", {}).get(STOPPED_AS_IDLE, ""))
+
+
 def has_job_ended(job: Json) -> bool:
     """Whether Kubernetes has decided a Job's outcome. `Complete` and `Failed` come only after its last pod's end."""
     return bool(failure_of(job) or conditions(job).keys() & {"Complete", "SuccessCriteriaMet"})
@@ -66,7 +74,7 @@ def exit_code_of(job: Json) -> int | None:
     if result := Result.of_job(job):
         return result.exit_code
     if failure := failure_of(job):
-        return TIMED_OUT if failure["reason"] == "DeadlineExceeded" else 1
+        return TIMED_OUT if failure["reason"] == "DeadlineExceeded" and not why_stopped_as_idle(job) else 1
     return 0 if has_job_ended(job) else None
 
 

@@ -9,7 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path, PurePath
 from threading import Event, Thread
+from typing import Literal
 
+from mlops_infra.pod.common.load_queries import CGROUP, END_OF_ANSWER, shell_functions
 from mlops_infra.pod.common.open_files import END_OF_LISTING, LISTING, Access, accesses_in
 
 _GAVE_UP = 75
@@ -20,7 +22,7 @@ GPU_QUERY = (
 """A shell command that describes the GPUs. Old drivers do not know `compute_cap`."""
 
 
-def shell_script(control: PurePath, driver: PurePath) -> str:
+def shell_script(control: PurePath, driver: PurePath, cgroup: PurePath = CGROUP) -> str:
     """Returns the script that runs its arguments when the agent has prepared all, in any image with a shell.
 
     SIGTERM goes to the program, and then to what it leaves behind, such as the Python of a shell script. Before each
@@ -41,9 +43,15 @@ list_open_files() {{
   [ $$ = 1 ] && processes='[0-9]*' || processes=$(cat /proc/$$/task/$$/children)
   (cd /proc; {LISTING}) >{folder}/open
 }}
+{shell_functions(control, cgroup)}
 {{
   while read -r line <&4; do
-    if [ "$line" = list ]; then list_open_files; elif [ $$ = 1 ]; then kill -KILL -1; else kill -TERM $$; fi
+    case $line in
+      list) list_open_files ;;
+      cgroup) query_cgroup ;;
+      gpus) query_gpus ;;
+      *) if [ $$ = 1 ]; then kill -KILL -1; else kill -TERM $$; fi ;;
+    esac
   done 2>/dev/null
   while kill -TERM $$; do sleep 1; done
 }} &
@@ -55,7 +63,7 @@ program=$!
 tenths=$((MLOPS_GRACE_SECONDS * 10)) others=$program
 [ $$ != 1 ] || others=-1
 [ -e {folder}/stopped ] || wait $program; code=$?
-{{ kill -KILL $watchdog; wait $watchdog; }} 2>/dev/null
+{{ kill -KILL $watchdog; wait $watchdog; end_query; }} 2>/dev/null
 send() {{
   kill -0 $2 || return
   kill -STOP $others
@@ -145,6 +153,19 @@ class Program:
                 listing = file.read_text("latin-1")
             if listing.splitlines()[-1:] == [END_OF_LISTING] or time.monotonic() >= deadline or self.ended.wait(0.02):
                 return accesses_in(listing)
+
+    def query(self, what: Literal["cgroup", "gpus"], seconds: float = 10) -> str:
+        """Returns the output of a query in `load_queries`, or nothing if it is not complete in time."""
+        file = self._control / what
+        file.unlink(missing_ok=True)
+        self._request(what)
+        deadline = time.monotonic() + seconds
+        while not self.ended.wait(0.05) and time.monotonic() < deadline:
+            with suppress(OSError):
+                answer = file.read_text("latin-1")
+                if answer.splitlines()[-1:] == [END_OF_ANSWER]:
+                    return answer
+        return ""
 
     def kill(self) -> None:
         """Ends all of its processes at once, without the chance to write a checkpoint."""

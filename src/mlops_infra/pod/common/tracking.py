@@ -17,6 +17,8 @@ LOG_PART = 2**20
 """A log is stored in files of this many bytes, so that only the last one is uploaded again."""
 EXIT_CODE = "mlops.exit_code"
 """The tag of a run whose program has ended. It outlasts the Job."""
+IDLE_TAG = "mlops.stopped_as_idle"
+"""The tag of a run that was stopped because its GPUs were idle, with the reason."""
 DAMAGED_CODE = "mlops.damaged_code"
 """The tag of a run whose stored code was changed or incomplete. The next submission then sends all of its own."""
 _ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"

@@ -15,6 +15,7 @@ from mlops_infra.pod.common.job import (
     StoppedError,
     exit_code_of,
     refuse_missing_images,
+    why_stopped_as_idle,
 )
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.tracking import Tracking
@@ -26,7 +27,7 @@ from mlops_infra.pod.jobs.trials import Trial, read_trials, table_of, title_of, 
 PROGRESS = "mlops/progress"
 """The annotation of a sweep's Job that says how far it is."""
 _STOPPED = -1
-"""In place of the exit code of a run that somebody has stopped."""
+"""In place of the exit code of a run that was stopped, by somebody or for its idle GPUs."""
 _IMAGES_CHECKED_EVERY = 15
 
 
@@ -98,6 +99,7 @@ class RunningSweep:
         selector = f"{ID} in ({under_way})" if under_way else f"{PARENT}={self._job.id}"
         listed = self._job.api("GET", "jobs", labelSelector=selector)["items"]
         codes = {job["metadata"]["labels"][ID]: exit_code_of(job) for job in listed}
+        codes |= {job["metadata"]["labels"][ID]: _STOPPED for job in listed if why_stopped_as_idle(job)}
         self._started |= codes.keys() & self._values.keys()
         known = len(self._codes)
         # Their programs may still tell MLflow that they have finished.

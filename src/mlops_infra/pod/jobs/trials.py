@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from mlops_infra.pod.common.contract import Recipe
 from mlops_infra.pod.common.job import PARENT_TAG
+from mlops_infra.pod.common.metric_names import programs_metrics
 from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.children import derived_id
@@ -67,7 +68,7 @@ def read_trials(tracking: Tracking, sweep_id: str, all_values: Sequence[dict[str
         if not (trial := trials.get(tags.get("mlops.id", ""))):
             continue
         metrics = {metric["key"]: float(metric["value"]) for metric in run["data"].get("metrics", ())}
-        trial = replace(trial, metrics=trial.metrics | metrics)
+        trial = replace(trial, metrics=trial.metrics | programs_metrics(metrics))
         if "mlops.kind" in tags:
             exit_code = int(tags[EXIT_CODE]) if EXIT_CODE in tags else None
             trial = replace(trial, state=_STATES.get(run["info"]["status"], "running"), exit_code=exit_code)

@@ -1,0 +1,1 @@
+"""What a program uses while it runs: the samples, and all that is made of them."""
