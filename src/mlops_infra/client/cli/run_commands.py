@@ -1,8 +1,9 @@
-"""The commands for work that has started: `mlops ps`, `usage`, `ssh`, `logs`, `pull` and `stop`."""
+"""The commands for work that has started: `mlops ps`, `usage`, `ssh`, `open`, `logs`, `pull` and `stop`."""
 
 from __future__ import annotations
 
 import os
+from dataclasses import asdict
 from pathlib import Path
 
 import typer
@@ -25,7 +26,8 @@ def ps(
     ),
     as_json: bool = shared.JSON,
 ) -> None:
-    """List runs, notebooks, schedules and endpoints. Shows why a run is waiting."""
+    """List runs, notebooks, schedules and endpoints. Shows each run's load, or why it is waiting."""
+    from mlops_infra.client.base.cards import list_cards
     from mlops_infra.client.base.folders import list_folders
     from mlops_infra.client.base.gpus import gpu_queue
     from mlops_infra.client.runs.runs import all_runs, own_jobs, under_way
@@ -39,7 +41,9 @@ def ps(
     runs = all_runs(session, jobs)
     if not all_:
         runs = under_way(runs)
-    gpus = gpu_queue(session, jobs) if all_ else None
+    gpus = None
+    if all_:
+        gpus = gpu_queue(session, jobs) | {"cards": list(map(asdict, list_cards(session).cards))}
     folders = list_folders(session) if all_ else None
     endpoints = list_endpoints(session)
     screen.listing(runs, endpoints, gpus, list_schedules(session), folders, unready=unready_reasons(session, endpoints))
@@ -88,6 +92,46 @@ def ssh(
         return 0
     pod = target.pod(screen.say)
     return target.pass_through(pod) if stdio else target.open(command or [], screen.say)
+
+
+@app.command("open")
+def open_port(
+    id_: str = typer.Argument(..., metavar="ID", help="A run or notebook."),
+    port: int = typer.Argument(..., min=1, max=65535, metavar="PORT", help="The port on which its server listens."),
+    local_port: int = typer.Option(
+        0,
+        "--port",
+        min=0,
+        max=65535,
+        show_default=False,
+        metavar="PORT",
+        help="The port on this machine. Default: the same, or else any free one.",
+    ),
+    rank: int = typer.Option(0, "--rank", min=0, metavar="N", help="The node rank in a distributed run."),
+    browser: bool = typer.Option(True, help="Open the browser."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Forward a port of a run or notebook to this machine, for TensorBoard and the like.
+
+    Example:  mlops open ID 6006
+    """
+    import webbrowser
+
+    from mlops_infra.client.runs.open_port import OpenPort
+    from mlops_infra.client.runs.runs import find_run
+
+    screen = Screen(as_json=as_json)
+    session = shared.client(screen).session
+    opened = OpenPort(session, find_run(session, id_), port, rank=rank, local_port=local_port)
+
+    def announce() -> None:
+        screen.say(f"forwarding port {port} of {opened.run.id}. Ctrl-C ends only that, and not the {opened.run.kind}.")
+        screen.answer({**asdict(opened.run), "url": opened.url}, opened.url)
+        if browser:
+            webbrowser.open(opened.url)
+
+    opened.keep_open(announce, screen.say)
+    screen.say(f"{opened.run.id} has ended, so its port is closed")
 
 
 @app.command()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import sys
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from mlops_infra.client.runs.schedules import Schedule
     from mlops_infra.client.serving.endpoint_keys import Caller
     from mlops_infra.client.serving.endpoints import Endpoint
+
+_ROOM_FOR_A_COMMAND = 18
 
 
 class Screen:
@@ -106,17 +109,15 @@ class Screen:
         *,
         unready: Mapping[str, str] | None = None,
     ) -> None:
-        rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
-        for run in runs:
-            state = f"{run.state} ({run.exit_code})" if run.exit_code else run.state
-            why = run.reason.partition("\n")[0]
-            rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _what_it_does(run), why))
+        heading = ("ID", "PERSON", "STATE", "AGE", "NODE", "GPUS", "LOAD", "GPU MEM", "COMMAND", "WHY")
+        rows = [heading, *map(_run_row, runs)]
         served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES", "WHY")]
         for endpoint in endpoints:
             ready = f"{endpoint.ready}/{endpoint.replicas}"
             why = (unready or {}).get(endpoint.name, "")
             served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves), why))
         parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, *_gpu_tables(gpus or {})]
+        parts.append(_busy_outside_rows((gpus or {}).get("cards", ())))
         parts.append(_folder_rows(folders or ()))
         tables = ["\n".join(_fitted_table(part)) for part in parts if len(part) > 1]
         shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
@@ -140,21 +141,60 @@ class Screen:
 
 
 def _fitted_table(rows: Sequence[Sequence[str]]) -> list[str]:
-    """In a terminal that is too narrow, each reason goes below its row, and the commands are shortened."""
+    """In a terminal that is too narrow, each reason goes below its row, and the commands are shortened or go too."""
     style = style_for(sys.stdout)
     lines = table(rows, style)
     room = shutil.get_terminal_size().columns
     if rows[0][-1] not in ("WHY", "FAULTS") or not is_terminal(sys.stdout) or max(map(width, lines)) <= room:
         return lines
     heading, *lines = table([row[:-1] for row in rows], style)
+    below = [row[-1:] for row in rows[1:]]
+    has_commands = rows[0][-2] == "COMMAND"
+    if has_commands and max(map(width, lines)) > room:
+        others = table([row[:-2] for row in rows], style)
+        if room - max(map(width, others)) < _ROOM_FOR_A_COMMAND:
+            heading, *lines = others
+            below = [row[-2:] for row in rows[1:]]
     wrapper = textwrap.TextWrapper(
         room, initial_indent="  ", subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
     )
     fitted = [heading]
-    for line, row in zip(lines, rows[1:], strict=True):
-        fitted.append(_short(line, room) if rows[0][-2] == "COMMAND" else line)
-        fitted += wrapper.wrap(row[-1])
+    for line, texts in zip(lines, below, strict=True):
+        fitted.append(_short(line, room) if has_commands else line)
+        for text in texts:
+            fitted += wrapper.wrap(text)
     return fitted
+
+
+def _run_row(run: Run) -> tuple[str, ...]:
+    state = f"{run.state} ({run.exit_code})" if run.exit_code and run.state != "stopped" else run.state
+    node, *more_nodes = run.node.split(",")
+    if more_nodes:
+        node += f" +{len(more_nodes)}"
+    gpus = (str(run.gpus or ""), _load_text(run.gpu_load), _memory_text(run.gpu_memory, run.gpu_memory_total))
+    why = run.reason.partition("\n")[0]
+    return run.id, run.person, state, _age(run.submitted), node, *gpus, _what_it_does(run), why
+
+
+def _busy_outside_rows(cards: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
+    rows: list[tuple[str, ...]] = [("NODE", "GPU", "LOAD", "GPU MEM", "WHY")]
+    for card in cards:
+        if card["is_busy_outside"]:
+            figures = (_load_text(card["load"]), _memory_text(card["memory_used"], card["memory_total"]))
+            rows.append((card["node"], str(card["index"]), *figures, "it is busy outside any pod"))
+    return rows
+
+
+def _load_text(load: float | None) -> str:
+    return "" if load is None else f"{load:.0%}"
+
+
+def _memory_text(used: int | None, total: int | None) -> str:
+    """Returns GiB as `--memory` takes them, such as `7/80G`. Any use counts as at least one."""
+    if used is None or not total:
+        return ""
+    whole = round(total / 2**30)
+    return f"{min(math.ceil(used / 2**30), whole)}/{whole}G"
 
 
 def _what_it_does(run: Run) -> str:

@@ -18,8 +18,9 @@ from pathlib import Path
 
 from mlops_infra.client.base.login import NEW_GRANT, home
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.pod_access import may_use, refuse_ended, refuse_without_program
 from mlops_infra.client.runs.runs import Run, find_run, own_jobs, run_of, with_reasons
-from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.pod.common.contract import TOOLS_CLAIM
 from mlops_infra.pod.common.job import ID, RANK, is_leaving, state_of
 from mlops_infra.pod.common.web import RequestError
@@ -34,17 +35,8 @@ class Target:
     rank: int
 
     def __post_init__(self) -> None:
-        run = self.run
-        _refuse_ended(run)
-        if run.kind == "release":
-            raise UsageError(f"{run.id} is the release of an endpoint", remedy=f"mlops logs {run.id}")
-        if not run.has_program:
-            raise UsageError(f"{run.id} is a {run.kind}, and has no program", remedy="`mlops ps --all` lists its runs.")
-        if self.rank >= run.nodes:
-            raise UsageError(f"The highest rank of {run.id} is {run.nodes - 1}")
-        asked = {"namespace": self.session.namespace, "verb": "create", "resource": "pods", "subresource": "exec"}
-        review = {"spec": {"resourceAttributes": asked}}
-        if not self.session.api("POST", "selfsubjectaccessreviews", review, namespace="")["status"]["allowed"]:
+        refuse_without_program(self.run, self.rank)
+        if not may_use(self.session, "exec"):
             raise InfraError("Only an operator can open a shell", remedy=NEW_GRANT)
 
     @property
@@ -65,7 +57,7 @@ class Target:
                     return str(pod["metadata"]["name"])
             job = session.api("GET", f"jobs/{self.run.job}")
             run = with_reasons(session, [job])[0] if job else find_run(session, self.run.id)
-            _refuse_ended(run)
+            refuse_ended(run)
             if run.reason and run.reason != last_reason:
                 say(f"waiting: {run.reason}")
                 last_reason = run.reason
@@ -141,11 +133,6 @@ class Target:
             "ServerAliveInterval 30",
             "LogLevel ERROR",
         ]
-
-
-def _refuse_ended(run: Run) -> None:
-    if run.has_ended:
-        raise InfraError(f"{run.id} has ended", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
 
 
 def include(config: Path, folder: Path) -> None:
