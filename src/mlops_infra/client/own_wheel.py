@@ -13,11 +13,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra import __version__
+from mlops_infra.client.page.assets import static_files
 from mlops_infra.client.runs.inside import PACKAGES, client_files, zip_files
 from mlops_infra.errors import InfraError
 
 REQUIREMENTS = (
     *PACKAGES,
+    "starlette>=1.0",
+    "uvicorn>=0.38",
     "cryptography>=43",
     "cryptography<49; sys_platform == 'darwin' and platform_machine == 'x86_64'",
     "truststore>=0.10.5; sys_platform == 'darwin' or sys_platform == 'win32'",
@@ -65,6 +68,7 @@ def write_client_wheel(folder: Path) -> Path:
 def _pack_wheel() -> tuple[str, bytes]:
     """Returns the wheel's file name and content. Both depend only on the client's code and requirements."""
     files = {f"{_FOLDER}/{path}": content for path, content in client_files().items()}
+    files |= {f"{_FOLDER}/mlops_infra/client/page/static/{name}": content for name, content in static_files().items()}
     files[f"{_NAME}.pth"] = f"{_FOLDER}\n".encode()
     requirements = "".join(f"Requires-Dist: {requirement}\n" for requirement in REQUIREMENTS)
     digest = hashlib.sha256((_record_of(files) + requirements).encode()).hexdigest()

@@ -11,6 +11,7 @@ import typer
 
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli import (
+    page_commands,
     remove_commands,
     renew_commands,
     run_commands,
@@ -34,6 +35,7 @@ app = typer.Typer(
 )
 app.add_typer(start_commands.app)
 app.add_typer(run_commands.app)
+app.add_typer(page_commands.app)
 app.add_typer(serve_commands.app)
 app.add_typer(schedule_commands.app)
 app.add_typer(remove_commands.app)

@@ -1,0 +1,114 @@
+// Every GPU with its holder and its load, and the queue.
+
+import { h } from "./dom.js";
+import * as format from "./format.js";
+import { use } from "./store.js";
+import { badge, bar, empty, figures, heading, notice, runLink, section, shown, table, time } from "./widgets.js";
+
+export function gpusView(grant) {
+  const cards = use("cards");
+  const queue = use("queue");
+  const runs = use("runs");
+  const active = [...(runs.data?.runs ?? []), ...(runs.data?.in_sweeps ?? [])];
+  const byId = new Map(active.map((run) => [run.id, run]));
+  const guarantees = Object.entries(queue.data?.guarantees ?? {});
+  return [
+    heading("GPUs"),
+    shown(cards, (data) => (data.cards.length
+      ? [summary(data, queue.data), nodes(data, byId)]
+      : empty("This platform has no GPUs", "Runs use CPUs. Your administrator can add hosts with GPUs."))),
+    section("Queue", grant?.has_queue && "A place is the order in which runs would start if all fitted",
+      shown(queue, (data) => (runs.data ? queueTable(data.queue, byId) : shown(runs)))),
+    guarantees.length > 0 && section("Teams", null, shown(queue, (data) => teamsTable(guarantees, data.queue))),
+  ];
+}
+
+function isFree(card) {
+  return card.is_in_service && !card.holders.length && !card.is_busy_outside;
+}
+
+function summary({ cards, has_all_holders }, queue) {
+  const held = cards.filter((card) => card.holders.length);
+  const loads = held.map((card) => card.load).filter((load) => load !== null);
+  const waiting = queue?.queue.filter((entry) => entry.place);
+  const outside = cards.filter((card) => card.is_busy_outside).length;
+  const meanLoad = loads.reduce((sum, load) => sum + load, 0) / loads.length;
+  return [
+    figures(
+      ["Free", has_all_holders ? cards.filter(isFree).length : "unknown", `of ${cards.length}`],
+      ["Held", held.length, outside > 0 && `and ${outside} busy outside`],
+      ["Load of held GPUs", loads.length ? format.percent(meanLoad) : "–", held.length > 0 && !loads.length && "not measured"],
+      ["Waiting", waiting?.length ?? "–", waiting?.length > 0 && `for ${format.count(gpusOf(waiting), "GPU")}`]),
+    !has_all_holders && notice("info", null, "Your grant cannot read the pods of other teams, so a GPU without a holder may be in use."),
+  ];
+}
+
+function gpusOf(entries) {
+  return entries.reduce((sum, entry) => sum + entry.gpus, 0);
+}
+
+function nodes({ cards, has_all_holders }, runs) {
+  const groups = [...Map.groupBy(cards, (card) => card.node)].map(([node, own]) =>
+    h("div.node", { "data-key": node },
+      h("header", h("h2", node), h("span.muted", `${own.length} × ${own[0].name.replaceAll("-", " ") || "unknown type"}`),
+        own[0].is_shared && badge("shared"), !own[0].is_in_service && h("span.badge.bad", "out of service")),
+      h("ul.cards", own.map((card) => gpuCard(card, runs, has_all_holders)))));
+  return h("div.nodes", groups);
+}
+
+function gpuCard(card, runs, hasAllHolders) {
+  const isIdle = card.holders.some((holder) => runs.get(holder.id)?.is_idle);
+  let tone = "free";
+  let holders = h("span.holder", hasAllHolders ? "Free" : "No known holder");
+  if (card.holders.length) {
+    tone = isIdle ? "warn" : "held";
+    holders = card.holders.map((holder) => holderLine(holder, runs.get(holder.id)));
+  } else if (card.is_busy_outside) {
+    tone = "warn";
+    holders = h("span.holder", { title: "A process on the host uses it." }, h("strong.wraps", "Busy outside any pod"));
+  } else if (!card.is_in_service) {
+    tone = "off";
+    holders = h("span.holder", "Out of service");
+  }
+  const load = card.load === null ? h("span.muted", "not measured") : h("strong", isIdle ? "idle" : format.percent(card.load));
+  const memory = card.memory_used === null ? "" : format.memory(card.memory_used, card.memory_total);
+  return h("li.card", { class: tone },
+    h("header", h("span.muted", card.index === null ? "GPU" : `GPU ${card.index}`), load),
+    bar(card.load ?? 0, tone),
+    h("div.holders", holders),
+    h("footer.muted", memory));
+}
+
+function holderLine(holder, run) {
+  if (holder.endpoint) return h("span.holder", h("strong", holder.endpoint), h("span.muted", `endpoint of ${holder.team}`));
+  const what = run ? runLink(run.id, run.name) : h("span.muted", holder.team);
+  return h("span.holder", h("strong", holder.person || "unknown person"), what);
+}
+
+// Own runs without a place are listed too, such as those that wait for CPUs or for an image.
+function queueTable(queue, runs) {
+  const placed = queue.filter((entry) => entry.place);
+  const ids = new Set(placed.map((entry) => entry.id));
+  const others = [...runs.values()].filter((run) => run.state === "waiting" && !ids.has(run.id));
+  if (!placed.length && !others.length) return empty("Nobody is waiting", "A run that cannot start yet appears here, with the reason.");
+  const reason = (entry) => runs.get(entry.id)?.reason ?? h("span.muted", entry.id ? "" : "Only its own team sees that.");
+  return table("queue", [
+    { title: "Place", class: "place", cell: (entry) => entry.place ?? "–" },
+    { title: "Run", cell: (entry) => entry.id && runLink(entry.id, runs.get(entry.id)?.name) },
+    { title: "Person", cell: (entry) => entry.person },
+    { title: "Team", cell: (entry) => entry.team },
+    { title: "GPUs", class: "number", cell: (entry) => entry.gpus || "" },
+    { title: "Submitted", cell: (entry) => runs.has(entry.id) && time(runs.get(entry.id).submitted) },
+    { title: "Why it waits", class: "wide", cell: reason },
+  ], [...placed, ...others], { key: (entry) => entry.id });
+}
+
+function teamsTable(guarantees, queue) {
+  const of = (team, isWaiting) => gpusOf(queue.filter((entry) => entry.team === team && Boolean(entry.place) === isWaiting));
+  return table("teams", [
+    { title: "Team", class: "wide lead", cell: ([team]) => h("strong", team) },
+    { title: "Guaranteed", class: "number", cell: ([, gpus]) => gpus },
+    { title: "In use", class: "number", cell: ([team]) => of(team, false) },
+    { title: "Waiting for", class: "number", cell: ([team]) => of(team, true) },
+  ], guarantees);
+}
