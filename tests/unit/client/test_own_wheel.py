@@ -42,10 +42,11 @@ for module in pkgutil.walk_packages(client.__path__, "mlops_infra.client."):
 Programs(*(module.name for module in pkgutil.walk_packages(pod.__path__, "mlops_infra.pod.") if not module.ispkg))
 assert "haproxy" in gateway_image(types.SimpleNamespace(gateway_image=""))
 Screen(as_json=False).objects({"kind": "Job"})
+assert {"index.html", "main.js", "style.css"} <= client.page.assets.static_files().keys()
 print(client.__file__)
 print(len(ClientArchive.of_this_release().content))
 """
-"""Reads each kind of file that `mlops` needs: its modules, the programs for pods, and the name of an image."""
+"""Reads each kind of file that `mlops` needs: its modules, the programs for pods, its page, and an image's name."""
 
 
 @pytest.fixture(scope="module")

@@ -356,7 +356,7 @@ def test_the_browser_gets_the_token_through_a_private_file_and_a_signal_ends_it_
         finally:
             process.send_signal(ending)
         assert len(process.stderr.readlines()) == 1
-    assert process.returncode == 0 and not file.parent.exists()
+    assert process.returncode == 130 and not file.parent.exists()
 
 
 def test_a_port_in_use_is_named(client, capsys):

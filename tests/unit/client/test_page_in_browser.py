@@ -68,7 +68,7 @@ def test_it_agrees_with_ps(tab, ps):
 
 def test_a_run_has_a_live_log_plots_and_files(tab, busy, ps):
     (run,) = (run for run in ps()["runs"] if run["name"] == "vit-large")
-    checks.check_live_log(tab, run["id"], lambda text: busy.training_log.extend(f"{text}\n".encode()))
+    checks.check_live_log(tab, run["id"], lambda: busy.training_log.extend(f"{checks.NEW_LINE}\n".encode()))
     tab.focus("pre.log")
     tab.press("Home")
     tab.wait_for("main .status", "Paused")
@@ -91,7 +91,9 @@ def test_search_and_pages_work_with_the_keyboard_and_names_stay_text(tab, busy):
     first = tab.rows("Ended")[0]["key"]
     tab.click("link", "Older")
     tab.wait_until_gone(f"tr[data-key='{first}']")
-    tab.press("/", *"seed 12")
+    tab.press("/", *"seed")
+    tab.wait_for("section[aria-label=Active]")
+    tab.press(*" 12")
     checks.until_equal(lambda: (len(tab.rows("Ended")), 11))
     tab.wait_for(".empty", "No active run matches")
     for path in ("gpus", "runs", f"runs/{odd}"):

@@ -130,7 +130,7 @@ class Logs:
                     tail.read_stored()
             tail.follow(pods[name])
         else:
-            self._reads.get(("stored", tail, run.state), tail.read_stored).result()
+            self._reads.get(("stored", tail, run.state), tail.read_stored, 5).result()
         return {"names": names, "name": name, "is_live": is_followed and name in pods, **tail.shown()}
 
     def _running_pods(self, run: Run) -> dict[str, str]:

@@ -62,7 +62,7 @@ class Read:
             rest = min(fresh_seconds, FRESH_SECONDS)
         else:
             # What is slow to read is a burden for the platform, and is read less often.
-            rest = max(fresh_seconds, min(3 * self._took, _LONGEST_REST))
+            rest = max(fresh_seconds, min(5 * self._took, _LONGEST_REST))
         if self._done.is_set() and not 0 <= self.asked - self._ended < rest:
             self._done = Event()
             Thread(target=self._read, args=(work,), daemon=True).start()

@@ -10,7 +10,7 @@ import socket
 import tempfile
 import webbrowser
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from threading import Thread
 
@@ -53,13 +53,13 @@ def server_for(app: ASGIApp) -> uvicorn.Server:
 
 
 def serve(session: Session, listener: socket.socket, announce: Callable[[str], None], *, browser: bool) -> None:
-    """Serves the page until Ctrl-C or SIGTERM. `announce` gets its address, which has the token."""
+    """Serves the page until Ctrl-C or SIGTERM raises KeyboardInterrupt. `announce` gets its address, with the token."""
     token = secrets.token_urlsafe(32)
     # A browser sends the part after `#` to no server.
     url = f"http://127.0.0.1:{listener.getsockname()[1]}/#token={token}"
     server = server_for(create_app(session, token))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with suppress(KeyboardInterrupt), ExitStack() as stack:
+    with ExitStack() as stack:
         announce(url)
         if browser:
             file = stack.enter_context(redirect_file(url))

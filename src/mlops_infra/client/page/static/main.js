@@ -11,7 +11,7 @@ import { runView } from "./run.js";
 import { runsView } from "./runs.js";
 import { schedulesView } from "./schedules.js";
 import { closeDialog } from "./stop.js";
-import { connection, isStale, redraw, start, takeToken, use, usedParts } from "./store.js";
+import { connection, isOverdue, isStale, redraw, start, takeToken, usedParts, useGrant } from "./store.js";
 import { usageView } from "./usage.js";
 import { empty, heading, icon, notice } from "./widgets.js";
 
@@ -29,8 +29,7 @@ let drawnPlace = null;
 function render() {
   const { path, query } = route();
   const name = path[0] || "gpus";
-  // While nothing else is shown, this read finds out when the page works again.
-  const grant = use("grant", { seconds: 60 }).data;
+  const grant = useGrant();
   const content = connection.refusal ? refusalView() : view(name, path, grant);
   const place = [name, path[1], query.cursor].join();
   document.documentElement.dataset.theme = theme();
@@ -38,12 +37,12 @@ function render() {
   patch(app, [
     h("button.skip", { onclick: () => app.querySelector("main").focus() }, "Skip to the content"),
     sidebar(name, grant),
-    h("main", { tabindex: -1, "data-key": place }, connection.isGone && goneNotice(), content),
+    h("main", { tabindex: -1, "data-key": [name, path[1]].join() }, connection.isGone && goneNotice(), content),
   ]);
   const main = app.querySelector("main");
   if (drawnPlace !== null && drawnPlace !== place) {
     scrollTo(0, 0);
-    main.focus({ preventScroll: true });
+    if (!document.activeElement.matches("input")) main.focus({ preventScroll: true });
   }
   drawnPlace = place;
   followLog();
@@ -76,7 +75,7 @@ function status() {
   if (connection.refusal) return ["bad", "No access"];
   if (parts.some(isStale)) return ["warn", "Out of date"];
   if (parts.some((part) => part.error)) return ["warn", "Incomplete"];
-  if (parts.some((part) => part.isLate)) return ["", "Waiting"];
+  if (parts.some((part) => part.isLate || isOverdue(part))) return ["", "Updating"];
   return ["good", "Live"];
 }
 

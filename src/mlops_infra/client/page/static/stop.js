@@ -1,13 +1,13 @@
 // Stops a run, after asking.
 
 import { h } from "./dom.js";
-import { act, refresh, use } from "./store.js";
+import { act, refresh, useGrant } from "./store.js";
 import { failure } from "./widgets.js";
 
 const dialog = document.getElementById("dialog");
 
 export function stopButton(run) {
-  const grant = use("grant", { seconds: 60 }).data;
+  const grant = useGrant();
   if (!grant?.can_stop || !["waiting", "running"].includes(run.state)) return null;
   return h("button.stop", { "aria-label": `Stop ${run.id}`, onclick: () => ask(run, grant) }, "Stop");
 }
@@ -35,7 +35,7 @@ function ask(run, grant) {
   const stop = async ({ target }) => {
     target.disabled = true;
     target.textContent = "Stopping…";
-    const { error } = await act(`runs/${run.id}/stop`);
+    const { error } = await act(`runs/${encodeURIComponent(run.id)}/stop`);
     if (error) showFailure(`${run.id} may not have been stopped`, error);
     else closeDialog();
     refresh();

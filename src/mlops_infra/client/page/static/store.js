@@ -40,6 +40,16 @@ export function use(path, { query = {}, seconds = 3, key } = {}) {
   return part;
 }
 
+// Asking for this often also tells every view soon that the grant or `mlops ui` has ended.
+export function useGrant() {
+  return use("grant", { seconds: 5 }).data;
+}
+
+// Whether a part has not been asked for in time, as after the tab was hidden or the laptop asleep.
+export function isOverdue(part) {
+  return part.data !== null && Date.now() - part.answered > (part.seconds + STALE_SECONDS) * 1000;
+}
+
 export function isStale(part) {
   if (part.data === null) return false;
   const isOld = Date.now() - part.time > STALE_SECONDS * 1000;
@@ -113,6 +123,7 @@ async function load(part) {
 
 function accept(part, answer) {
   connection.refusal = null;
+  part.answered = Date.now();
   part.error = answer.error;
   part.isLate = answer.is_late;
   part.isKnown = answer.data !== null || answer.error !== null || part.data !== null;

@@ -106,8 +106,9 @@ let typing;
 // A field whose text is `name` in the address.
 export function searchField(label, name, alsoSet = {}) {
   const oninput = ({ target }) => {
+    const changes = { [name]: target.value, ...alsoSet };
     clearTimeout(typing);
-    typing = setTimeout(() => target.isConnected && setQuery({ [name]: target.value, ...alsoSet }), 250);
+    typing = setTimeout(() => target.isConnected && setQuery(changes), 250);
   };
   const value = route().query[name] ?? "";
   return h("input.search", { type: "search", placeholder: label, "aria-label": label, "aria-keyshortcuts": "/", value, oninput });
