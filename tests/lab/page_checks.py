@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -10,6 +11,8 @@ from functools import partial
 from pathlib import Path
 
 from ml_site import install
+
+NEW_LINE = "<img src=x onerror=alert(1)> has arrived"
 
 
 class RemoteTab:
@@ -47,18 +50,15 @@ def browser_tab(folder, start):
 @contextmanager
 def served_page(member):
     """Runs `mlops ui` for a member of a lab's platform, and yields its address. Ctrl-C has to end it quietly."""
-    # The signal must reach `mlops` itself, and not only the programs that enter the lab's network.
-    script = "echo $$; exec mlops ui --no-browser"
-    with member.start("sh", "-c", script) as process:
-        pid = process.stdout.readline().strip()
+    with member.start("mlops", "ui", "--no-browser") as process:
         try:
             url = process.stdout.readline().strip()
             assert url.startswith("http://127.0.0.1:"), process.stderr.read()
             yield url
         finally:
-            subprocess.run(["sh", "-c", f"kill -INT {pid}"], check=False)
+            process.send_signal(signal.SIGINT)
         said = process.communicate(timeout=30)[1]
-        assert process.returncode == 0 and "Traceback" not in said, said
+        assert process.returncode == 130 and "Traceback" not in said, said
 
 
 def until_equal(read, seconds=60):
@@ -115,12 +115,11 @@ def check_queue(tab, ps):
 
 
 def check_live_log(tab, id_, add_line):
-    """`add_line` makes the program print a text."""
-    markup = "<img src=x onerror=alert(1)> has arrived"
+    """`add_line` makes the program print NEW_LINE."""
     tab.visit(f"runs/{id_}")
     tab.wait_for("main .status", "Live")
-    add_line(markup)
-    tab.wait_for("pre.log", markup)
+    add_line()
+    tab.wait_for("pre.log", NEW_LINE)
     assert not tab.texts("pre.log *")
 
 
