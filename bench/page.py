@@ -80,7 +80,7 @@ def main() -> int:
             ada("stop", live)
     about = (
         "One node, Chromium and the client on the same cores. The 1,000 runs are only in MLflow, so `mlops ps` lists "
-        f"one. Each page is loaded from its address, with nothing cached. Medians of {ROUNDS}; bound {BOUND}."
+        f"one. Each page is loaded from its address, from a new server. Medians of {ROUNDS}; bound {BOUND}."
     )
     publish("page", "The page of mlops ui", [about, "", *lines])
     return int(not is_within)

@@ -198,7 +198,7 @@ class BusyPlatform:
 
     def add_pod(self, order, log=b"", node="gpu-1", load=0.9, idle=0):
         """Gives a run a pod that has stored its log so far. Returns the log, which grows with what is added to it."""
-        gpus = (GpuLoad("", load, int(70 * GIB * max(load, 0.2)), 80 * GIB),) * order.recipe.gpus
+        gpus = tuple(GpuLoad("", load, int(70 * GIB * max(load, 0.2)), 80 * GIB) for _ in range(order.recipe.gpus))
         noted = Load(int(time.time()), gpus, 6.2, 23 * GIB, idle, 60 if idle else None)
         name = f"{order.job_name}-0-abcde"
         parts = {"spec": {"nodeName": node, "containers": []}, "status": {"phase": "Running"}}

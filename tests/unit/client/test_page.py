@@ -136,6 +136,13 @@ def test_it_has_the_runs_and_the_queue_of_ps(busy, tab, monkeypatch, capsys):
     assert trials[0]["metrics"]["loss"] == "nan"
 
 
+def test_a_queue_that_has_fallen_silent_is_noticed(busy, tab):
+    assert tab.data("queue")["silent_since"] is None
+    busy.board["time"] = 5
+    tab.later()
+    assert tab.data("queue")["silent_since"] == 5
+
+
 def test_all_tabs_share_one_read(busy, tab):
     busy.fill(ended=1)
     with ThreadPoolExecutor(8) as pool:
@@ -216,7 +223,7 @@ def test_the_log_is_that_of_rank_0_in_the_last_attempt_unless_one_is_chosen(busy
         busy.store_log(order, f"{name}\n".encode() * 2000, name)
     path = f"runs/{order.identity.id}/log?name="
     for chosen, expected in {"": names[1], names[2]: names[2], "../../other": names[1]}.items():
-        assert tab.data(path + chosen)["text"].split("\n") == [expected] * log_tail.MOST_LINES
+        assert Counter(tab.data(path + chosen)["text"].split("\n")) == {expected: log_tail.MOST_LINES}
 
 
 @pytest.mark.parametrize("has_mlflow", [True, False])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import asdict, replace
 from typing import Any
@@ -19,6 +20,7 @@ from mlops_infra.client.page.reads import FRESH_SECONDS, Read, Reading, Reads
 from mlops_infra.client.runs.runs import Run, all_runs, find_run, own_jobs, stop_with_children, under_way
 from mlops_infra.client.runs.schedules import list_schedules
 from mlops_infra.client.runs.submit import trials_of
+from mlops_infra.pod.common import load
 from mlops_infra.pod.common.job import ID
 from mlops_infra.pod.common.web import Json
 
@@ -84,7 +86,13 @@ class Parts:
         return self._reading("cards", lambda: asdict(list_cards(self._session)))
 
     def queue(self) -> Reading:
-        return self._reading("queue", lambda: gpu_queue(self._session, self._jobs()))
+        def read() -> Json:
+            # If Kueue's sidecar has stopped, its last queue can still be read. That of earlier releases has no time.
+            published = self._session.published("mlops-queue").get("time")
+            is_silent = published is not None and time.time() - published > load.FRESH_SECONDS
+            return gpu_queue(self._session, self._jobs()) | {"silent_since": published if is_silent else None}
+
+        return self._reading("queue", read)
 
     def schedules(self) -> Reading:
         return self._reading("schedules", lambda: _shapes(list_schedules(self._session)))

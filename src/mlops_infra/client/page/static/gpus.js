@@ -18,9 +18,15 @@ export function gpusView(grant) {
       ? [summary(data, queue.data), nodes(data, byId)]
       : empty("This platform has no GPUs", "Runs use CPUs. Your administrator can add hosts with GPUs."))),
     section("Queue", grant?.has_queue && "A place is the order in which runs would start if all fitted",
+      queue.data?.silent_since && silence(queue.data.silent_since),
       shown(queue, (data) => (runs.data ? queueTable(data.queue, byId) : shown(runs)))),
     guarantees.length > 0 && section("Teams", null, shown(queue, (data) => teamsTable(guarantees, data.queue))),
   ];
+}
+
+function silence(since) {
+  const brief = `The queue has not reported since ${format.clock(since * 1000)}, so its places may be wrong.`;
+  return notice("warn", brief, "Ask your administrator to run `mlops-infra doctor`.");
 }
 
 function isFree(card) {

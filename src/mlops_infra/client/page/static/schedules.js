@@ -12,7 +12,7 @@ function schedulesTable(schedules) {
   if (!schedules.length) return empty("There are no schedules", "To train every night: `mlops run --every @daily --name nightly -- python train.py`");
   return table("schedules", [
     { title: "Schedule", class: "wide lead", cell: description },
-    { title: "Person", cell: (schedule) => schedule.person },
+    { title: "Person", class: "labelled", cell: (schedule) => schedule.person },
     { title: "Every", class: "labelled", cell: (schedule) => [h("div.mono", schedule.every), h("div.muted", schedule.time_zone)] },
     { title: "Next", class: "labelled", cell: next },
     { title: "Active", class: "labelled", cell: ({ present }) => present && outcome(present) },
