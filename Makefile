@@ -101,6 +101,7 @@ test-init: root setup $(VENV)/.go  ## The platform that `init --ml` writes, and 
 
 test-full: root packages lint $(VENV)/.go  ## All of these with the long matrices: faults, kill points, an upgrade.
 	$(IN_LAB) --ignore-glob='*/test_ml*' --ignore=tests/lab/test_init.py tests/lab
+	$(MAKE) --no-print-directory packages PACKAGES=chromium
 	$(PARALLEL) $(UNIT) tests/shell tests/ssh
 	MLOPS_INFRA_TEST_COREUTILS=0.8.0 $(PARALLEL) tests/shell
 	MLOPS_INFRA_TEST_COREUTILS=0.10.0 $(PARALLEL) tests/shell
