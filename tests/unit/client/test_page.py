@@ -280,7 +280,9 @@ def test_ended_runs_are_listed_without_the_api(busy, tab):
 
     busy.add_ended()
     busy.kubernetes.before = unreachable
-    assert len(tab.data("history")["runs"]) == 1 and "does not answer" in tab.error("runs")
+    history = tab.answer("history", "GET").json()
+    assert len(history["data"]["runs"]) == 1 and "does not answer" in history["error"]["brief"]
+    assert "does not answer" in tab.error("runs")
 
 
 def test_a_read_that_hangs_is_late_and_is_not_repeated(busy, tab, monkeypatch):

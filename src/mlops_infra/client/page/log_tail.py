@@ -39,6 +39,8 @@ class Tail:
         self.asked = time.time()
         self._session = session
         self._folder = folder
+        self.has_failed = False
+        """Whether the last attempt to connect to the pod has failed."""
         self._content = b""
         self._lock = Lock()
         self._stream: Future[None] | None = None
@@ -91,10 +93,12 @@ class Tail:
                 offset = self.size
                 await tunnel.send(b"%d\n" % offset)
                 self.is_live = True
+                self.has_failed = False
                 while self._is_watched:
                     data = await tunnel.receive(30)
                     self._add(offset, data)
                     offset += len(data)
+        self.has_failed = not self.is_live
         self.is_live = False
 
 
@@ -131,7 +135,12 @@ class Logs:
             tail.follow(pods[name])
         else:
             self._reads.get(("stored", tail, run.state), tail.read_stored, 5).result()
-        return {"names": names, "name": name, "is_live": is_followed and name in pods, **tail.shown()}
+        return {
+            "names": names,
+            "name": name,
+            "is_live": is_followed and name in pods and not tail.has_failed,
+            **tail.shown(),
+        }
 
     def _running_pods(self, run: Run) -> dict[str, str]:
         """Returns their names, by the names of their logs."""

@@ -159,11 +159,12 @@ class Parts:
 
     def _with_present(self, read: Read, shape: Callable[[Any, Mapping[str, Run]], Any]) -> Reading:
         """Adds what the Jobs tell to what MLflow has. Without them, MLflow's part is still shown."""
-        present = self._present().reading(PATIENCE).data or {}
+        present = self._present().reading(PATIENCE)
         reading = read.reading(PATIENCE)
         if reading.data is None:
             return reading
-        return replace(reading, data=shape(reading.data, present))
+        data = shape(reading.data, present.data or {})
+        return Reading(data, reading.time, reading.error or present.error, reading.is_late or present.is_late)
 
     def _has_ended(self, id_: str) -> bool:
         run = self._known.get(id_)

@@ -65,7 +65,9 @@ function nodes({ cards, has_all_holders }, runs) {
 function gpuCard(card, runs, hasAllHolders) {
   const isIdle = card.holders.some((holder) => runs.get(holder.id)?.is_idle);
   let tone = "free";
-  let holders = h("span.holder", hasAllHolders ? "Free" : "No known holder");
+  // Without figures, somebody may be using it outside any pod.
+  const unheld = card.load === null ? "Not held" : "Free";
+  let holders = h("span.holder", hasAllHolders ? unheld : "No known holder");
   if (card.holders.length) {
     tone = isIdle ? "warn" : "held";
     holders = card.holders.map((holder) => holderLine(holder, runs.get(holder.id)));
@@ -87,6 +89,7 @@ function gpuCard(card, runs, hasAllHolders) {
 
 function holderLine(holder, run) {
   if (holder.endpoint) return h("span.holder", h("strong", holder.endpoint), h("span.muted", `endpoint of ${holder.team}`));
+  if (holder.is_endpoint) return h("span.holder", h("strong", "An endpoint"), h("span.muted", holder.team));
   const what = run ? runLink(run.id, run.name) : h("span.muted", holder.team);
   return h("span.holder", h("strong", holder.person || "unknown person"), what);
 }
