@@ -51,7 +51,7 @@ def job(name, gpus, on="", *, count=1, priority=0, really=None, person="", load=
     notes = {"kueue.x-k8s.io/workload": short, "mlops/person": person}
     if load:
         notes[LOAD] = load.to_json()
-    pods = (pod(name, gpus, node, annotations=notes)[0] for node in really or on)
+    pods = (pod(name, gpus, node, annotations=notes, labels=of_run["labels"])[0] for node in really or on)
     return [Object(raw | {"status": {"admission": admission} if on else {}}), *pods]
 
 
@@ -62,7 +62,7 @@ def split(objects):
 class StandInApi:
     def __init__(self):
         self.patches = []
-        self.config_maps = {}
+        self.objects = {}
 
     def items(self, path):
         return NODES if "nodes" in path else [{"metadata": {"name": "team-speech"}, "spec": {}}]
@@ -71,10 +71,10 @@ class StandInApi:
         self.patches.append((path, changes))
 
     def get(self, path):
-        return self.config_maps.get(path.rpartition("/")[2])
+        return self.objects.get(path.rpartition("/")[2])
 
     def call(self, _, __, body):
-        self.config_maps[body["metadata"]["name"]] = body
+        self.objects[body["metadata"]["name"]] = body
 
     def published(self, name):
-        return json.loads(self.config_maps[name]["data"]["json"])
+        return json.loads(self.objects[name]["data"]["json"])

@@ -14,7 +14,7 @@ from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import ID
 from mlops_infra.pod.common.load import GpuLoad, load_of
 
-__all__ = ["Card", "Holder", "NodeMetrics", "cards_of", "read_metrics"]
+__all__ = ["Card", "Holder", "NodeMetrics", "cards_of", "holder_of", "read_metrics"]
 
 _WHOLE = "nvidia.com/gpu"
 _SHARED = "nvidia.com/gpu.shared"
@@ -24,12 +24,17 @@ _MEMORY_OF_A_DISPLAY = 2**30
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """A pod with a GPU. `id` is that of its run, and `endpoint` the name of its endpoint, if it has either."""
+    """A pod with a GPU. `id` is that of its run, and `endpoint` the name of its endpoint, if it has either.
+
+    These two are for its own namespace. Everybody may know the others, and `pod` is its UID.
+    """
 
     team: str
     person: str
     id: str = ""
     endpoint: str = ""
+    is_endpoint: bool = False
+    pod: str = ""
 
 
 @dataclass(slots=True)
@@ -122,9 +127,10 @@ def _new_card(node: Object, index: int | None) -> Card:
     )
 
 
-def _holder(pod: Object) -> Holder:
+def holder_of(pod: Object) -> Holder:
     endpoint = pod.labels.get(ENDPOINT, "")
-    return Holder(pod.namespace, "" if endpoint else person_of(pod), pod.labels.get(ID, ""), endpoint)
+    person = "" if endpoint else person_of(pod)
+    return Holder(pod.namespace, person, pod.labels.get(ID, ""), endpoint, bool(endpoint), pod.metadata["uid"])
 
 
 def _show(card: Card, figures: GpuLoad) -> None:
@@ -142,7 +148,7 @@ def _measured_cards(node: Object, pods: Sequence[Object], metrics: NodeMetrics) 
     for index, uid in metrics.allocations:
         # The kubelet forgets an ended pod only when it gives out the next GPU.
         if uid in by_uid and index in cards:
-            cards[index].holders.append(_holder(by_uid[uid]))
+            cards[index].holders.append(holder_of(by_uid[uid]))
             unplaced.pop(uid, None)
     # The metrics are up to 15 s old. Until they name a new pod's GPUs, it has some that look free.
     for pod in unplaced.values():
@@ -169,5 +175,5 @@ def _assign(pod: Object, cards: Sequence[Card]) -> list[Card]:
     possible = [card for card in cards if card.is_shared or not card.holders]
     chosen = sorted(possible, key=lambda card: len(card.holders))[: _gpus_of(pod)]
     for card in chosen:
-        card.holders.append(_holder(pod))
+        card.holders.append(holder_of(pod))
     return chosen

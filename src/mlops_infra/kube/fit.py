@@ -13,6 +13,7 @@ __all__ = [
     "Amounts",
     "holds",
     "is_of_platform",
+    "is_selected",
     "matches",
     "requests_of",
     "required_affinity",
@@ -26,16 +27,20 @@ _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 def matches(pod: Object, node: Object) -> bool:
     """Whether the pod's node selector, node affinity and tolerations allow the node."""
     terms: Any = required_affinity(pod, "nodeAffinity").get("nodeSelectorTerms") or ({},)
-    fields = {"metadata.name": node.name}
     taints = (taint for taint in node.spec.get("taints") or () if taint["effect"] != "PreferNoSchedule")
     return (
         (pod.spec.get("nodeSelector") or {}).items() <= node.labels.items()
-        and any(
-            all_hold(term.get("matchExpressions") or (), node.labels)
-            and all_hold(term.get("matchFields") or (), fields)
-            for term in terms
-        )
+        and is_selected(node, terms)
         and all(any(_tolerates(one, taint) for one in pod.spec.get("tolerations") or ()) for taint in taints)
+    )
+
+
+def is_selected(node: Object, terms: Iterable[Mapping[str, Any]]) -> bool:
+    """Whether the node meets one of these node selector terms."""
+    fields = {"metadata.name": node.name}
+    return any(
+        all_hold(term.get("matchExpressions") or (), node.labels) and all_hold(term.get("matchFields") or (), fields)
+        for term in terms
     )
 
 

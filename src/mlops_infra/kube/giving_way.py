@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from mlops_infra.kube.fit import matches
 from mlops_infra.kube.guarantees import Consumer, Room, Shares, usable_nodes
@@ -30,11 +30,16 @@ def may_be_stopped(job: Consumer, limit: int, now: float) -> bool:
 
 
 def in_the_way(
-    shares: Shares, nodes: Iterable[Object], idle: Sequence[Consumer], ending: Collection[Consumer]
+    shares: Shares,
+    nodes: Iterable[Object],
+    idle: Sequence[Consumer],
+    ending: Collection[Consumer],
+    with_volumes: Callable[[Object, Sequence[Object]], Sequence[Object]],
 ) -> Mapping[Consumer, Consumer]:
     """Returns the runs among `idle` whose end lets somebody start, each with who that is.
 
-    The first of `idle` are chosen first. The room of the `ending` Jobs counts as free.
+    The first of `idle` are chosen first. The room of the `ending` Jobs counts as free. `with_volumes` returns those
+    nodes on which a pod can have its volumes. A Workload has that in its affinity already.
     """
     usable = usable_nodes(nodes)
     running = [consumer for consumer in shares.all if consumer.state != "waiting" and consumer not in ending]
@@ -46,7 +51,8 @@ def in_the_way(
         room = Room(shares.gpu, usable, [one for one in running if one not in found], as_reserved=as_reserved)
         for claimant, count in claims:
             if claimant.needs_gpus:
-                allowed = [node.name for node in usable if matches(claimant.template, node)]
+                possible = with_volumes(claimant.source, usable) if claimant.state == "served" else usable
+                allowed = [node.name for node in possible if matches(claimant.template, node)]
                 candidates = [job for job in reversed(idle) if job not in found]
                 found |= dict.fromkeys(room.displace(claimant, count, allowed, candidates) or (), claimant)
     return found

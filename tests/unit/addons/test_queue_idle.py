@@ -6,9 +6,10 @@ import pytest
 
 from mlops_infra.addons.queue.programs import exporters
 from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
+from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT
 from mlops_infra.pod.common.load import LOAD, STOPPED_AS_IDLE, Load
 from mlops_infra.pod.common.web import RequestError
-from queue_objects import ON_B, SETTINGS, StandInApi, job, pod, split
+from queue_objects import ON_B, ONLY_B, SETTINGS, StandInApi, job, pod, split
 
 NOW = 1_800_000_000
 LIMITED = SETTINGS | {"idle_gpus": 7200, "guarantees": {}}
@@ -56,6 +57,10 @@ CASES = {
         + WAITS,
         ["y"],
     ),
+    "it may have started other runs": (
+        BUSY + job("vision/x", 2, "b", load=IDLE, serviceAccountName=LAUNCH_ACCOUNT) + WAITS,
+        [],
+    ),
     "nothing was measured": (BUSY + job("vision/x", 2, "b") + WAITS, []),
     "the figures are old": (
         BUSY + job("vision/x", 2, "b", load=Load(NOW - 600, idle_seconds=9000, warned_seconds=900)) + WAITS,
@@ -74,6 +79,18 @@ CASES = {
 @pytest.mark.parametrize(("objects", "expected"), CASES.values(), ids=CASES)
 def test_who_gives_way(objects, expected):
     api = StandInApi()
+    GpuWatch(LIMITED).watch(api, *split(objects))
+    assert stopped(api) == expected
+
+
+@pytest.mark.parametrize(("idle_on", "busy_on", "expected"), [("a", "b", []), ("b", "a", ["x"])])
+def test_a_replica_waits_only_for_the_nodes_with_its_data(idle_on, busy_on, expected):
+    api = StandInApi()
+    api.objects["data"] = {"spec": {"volumeName": "on-b"}}
+    api.objects["on-b"] = {"spec": {"nodeAffinity": {"required": ONLY_B}}}
+    (replica,) = pod("speech/model", 1)
+    replica.spec["volumes"] = [{"persistentVolumeClaim": {"claimName": "data"}}]
+    objects = [*job("vision/x", 2, idle_on, load=IDLE), *job("vision/y", 2, busy_on), replica]
     GpuWatch(LIMITED).watch(api, *split(objects))
     assert stopped(api) == expected
 
@@ -129,5 +146,6 @@ gpu_allocation_info{gpu="1",uid="x"} 1
         outside.append([card["is_busy_outside"] for card in cards])
     shown = [(card["node"], card["load"], [holder["person"] for holder in card["holders"]]) for card in cards]
     assert shown == [("a", 0.9, []), ("a", 0.25, ["ada"]), ("b", None, ["bob"]), ("b", None, [])]
+    assert not any(holder["id"] for card in cards for holder in card["holders"]), "other teams read it"
     assert cards[1]["memory_used"] == 2**31
     assert outside == [[False] * 4, [True, False, False, False]]

@@ -106,7 +106,7 @@ def test_borrowing_pauses_first_and_not_for_ever(clock):
         watcher.watch(api := StandInApi(), *split(FULL + job("vision/new", 1)))
         seen.append(" ".join(map(effect_of, api.patches)))
     assert seen == ["hold evict", "hold evict", "free", "free", "hold evict"]
-    assert "young" not in json.dumps(api.published("mlops-queue")), "other teams read the names of Jobs"
+    assert "young" not in json.dumps(api.published("mlops-queue")["queue"]), "other teams read the names of Jobs"
 
 
 def test_a_job_gets_its_person_and_a_short_grace():

@@ -10,7 +10,7 @@ from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
 from mlops_infra.addons.queue.programs.turns import BOOST
 from mlops_infra.kube.guarantees import Shares
 from mlops_infra.kube.objects import Object
-from queue_objects import GPU, GUARANTEES, NODES, SETTINGS, StandInApi, job, split
+from queue_objects import GPU, GUARANTEES, NODES, SETTINGS, StandInApi, job, pod, split
 
 FAIR = SETTINGS | {"is_fair": True, "guarantees": {}}
 
@@ -91,9 +91,19 @@ def test_a_new_sidecar_knows_the_hours_and_old_ones_count_less():
     def day(ago):
         return time.strftime("%Y-%m-%d", time.gmtime(time.time() - ago * 86400))
 
-    days = {day(1): {"vision/ada": [7200, 0, 0]}, day(3): {"vision/bob": [14400, 0, 0]}}
-    days[day(20)] = {"vision/eve": [10**9, 0, 0]}
+    days = {day(1): {"vision/ada": 7200}, day(3): {"vision/bob": 14400}}
+    days[day(20)] = {"vision/eve": 10**9}
     api = StandInApi()
-    api.config_maps["mlops-usage"] = {"data": {"json": json.dumps(days)}}
+    api.objects["mlops-usage"] = {"data": {"json": "{}", "queued": json.dumps(days)}}
     GpuWatch(FAIR).watch(api, *split(waiting("ada", 1) + waiting("bob", 1) + waiting("eve", 1)))
     assert [entry["person"] for entry in api.published("mlops-queue")["queue"]] == ["eve", "bob", "ada"]
+
+
+def test_an_endpoint_does_not_count_for_who_has_released_it(monkeypatch):
+    api = StandInApi()
+    watch = GpuWatch(FAIR)
+    later = time.monotonic() + 60
+    monkeypatch.setattr("time.monotonic", lambda: later)
+    objects = job("vision/x", 1, "a", person="ada") + pod("vision/model", 2, "b", annotations={"mlops/person": "bob"})
+    watch.watch(api, *split(objects))
+    assert list(watch.usage.recent_hours(api)) == ["vision/ada"]

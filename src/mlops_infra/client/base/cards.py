@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass
 
 from mlops_infra.client.base.session import ForbiddenError, Session
-from mlops_infra.kube.cards import Card, Holder, cards_of
+from mlops_infra.kube.cards import Card, Holder, cards_of, holder_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.load import FRESH_SECONDS
 from mlops_infra.pod.common.web import Json
@@ -27,7 +27,9 @@ def list_cards(session: Session) -> Cards:
     """Returns what Kueue's sidecar has published lately, or else what the nodes and the readable pods tell."""
     board = session.published("mlops-queue")
     if abs(time.time() - board.get("time", 0)) <= FRESH_SECONDS:
-        return Cards(list(map(_published_card, board["cards"])), has_all_holders=True)
+        cards = list(map(_published_card, board["cards"]))
+        _name_own_holders(session, cards)
+        return Cards(cards, has_all_holders=True)
     nodes = session.items("nodes", namespace="")
     has_all_holders = True
     try:
@@ -36,6 +38,15 @@ def list_cards(session: Session) -> Cards:
         pods = session.items("pods", fieldSelector=UNFINISHED)
         has_all_holders = False
     return Cards(cards_of(map(Object, nodes), map(Object, pods), {}, {}, time.time()), has_all_holders)
+
+
+def _name_own_holders(session: Session, cards: list[Card]) -> None:
+    """Adds the runs and endpoints of this namespace, which are not published for all teams."""
+    if not any(holder.team == session.namespace for card in cards for holder in card.holders):
+        return
+    own = {pod["metadata"]["uid"]: holder_of(Object(pod)) for pod in session.items("pods", fieldSelector=UNFINISHED)}
+    for card in cards:
+        card.holders = [own.get(holder.pod, holder) for holder in card.holders]
 
 
 def _published_card(card: Json) -> Card:

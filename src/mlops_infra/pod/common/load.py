@@ -59,7 +59,7 @@ def load_of(annotations: Mapping[str, str], now: float) -> Load | None:
             warned_seconds=_whole(noted["warned_seconds"]),
         )
         is_fresh = abs(now - load.time) <= FRESH_SECONDS
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except (KeyError, TypeError, ValueError, OverflowError, RecursionError):
         return None
     return load if is_fresh else None
 

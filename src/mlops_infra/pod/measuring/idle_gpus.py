@@ -37,7 +37,7 @@ class IdleGpus:
         if not _is_idle_between(self._last, sample):
             self._since = sample.time
         self._last = sample
-        if not limit or self.seconds < limit:
+        if not limit or self.seconds < limit or self._recipe.launches:
             if self._warned is not None:
                 self._say("the warning about idle GPUs no longer applies")
             self._warned = None
@@ -53,7 +53,7 @@ class IdleGpus:
         return (
             f"{whose} GPUs have been idle for {span_text(self.seconds)}. If {which} stay idle for another "
             f"{span_text(notice_seconds(limit))}, the {recipe.kind} is stopped with its files saved, "
-            "but only if somebody waits for these GPUs."
+            "but only if somebody waits for these GPUs. Half a minute of work on one of them prevents that."
         )
 
 

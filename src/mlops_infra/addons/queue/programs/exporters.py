@@ -3,6 +3,7 @@
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 from mlops_infra.kube.cards import Card, NodeMetrics, cards_of, read_metrics
 from mlops_infra.kube.objects import Object
@@ -45,9 +46,11 @@ class Exporters:
             self.metrics = dict(zip((node.name for node in asked), pool.map(_metrics_of, asked), strict=True))
 
     def cards(self, nodes: Sequence[Object], pods: Sequence[Object]) -> list[Card]:
+        """Returns the GPUs as every team may know them."""
         now = time.monotonic()
         cards = cards_of(nodes, pods, self.metrics, self.settings["slices"], time.time())
         for card in cards:
+            card.holders = [replace(holder, id="", endpoint="") for holder in card.holders]
             key = (card.node, card.index)
             if card.holders or key not in self._held_at:
                 self._held_at[key] = now

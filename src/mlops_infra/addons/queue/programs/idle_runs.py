@@ -3,11 +3,15 @@
 import logging
 import time
 from collections.abc import Sequence
+from functools import partial
 
+from mlops_infra.addons.queue.programs.placement import node_terms
+from mlops_infra.kube.fit import is_selected
 from mlops_infra.kube.giving_way import idle_seconds, in_the_way, may_be_stopped
 from mlops_infra.kube.guarantees import WORKLOAD, Consumer, Shares, person_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api, path_of
+from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT
 from mlops_infra.pod.common.job import ID
 from mlops_infra.pod.common.load import STOPPED_AS_IDLE
 from mlops_infra.pod.common.metrics import escaped
@@ -42,14 +46,14 @@ class IdleRuns:
         seconds = {job: idle_seconds(job, now) for job in runs if job.needs_gpus}
         reported = self.limit or _ALERT_SECONDS
         self.gauges = {_series(job): idle for job, idle in seconds.items() if idle >= reported}
-        idle = [job for job in seconds if self.limit and may_be_stopped(job, self.limit, now)]
+        idle = [job for job in seconds if self.limit and may_be_stopped(job, self.limit, now) and not _launches(job)]
         if not idle:
             return False
         idle.sort(key=lambda job: -seconds[job])
         terminating = {_workload_of(pod) for pod in pods if "deletionTimestamp" in pod.metadata}
         ending = [job for job in shares.all if not job.pods and job.source.full_name in terminating]
         before = len(self.stopped)
-        for job, claimant in in_the_way(shares, nodes, idle, ending).items():
+        for job, claimant in in_the_way(shares, nodes, idle, ending, partial(_nodes_with_volumes, api)).items():
             try:
                 _stop(api, job, seconds[job], claimant)
             except RequestError as error:  # The guarantees are seen to afterwards, and must not depend on this.
@@ -61,6 +65,19 @@ class IdleRuns:
 
 def _workload_of(pod: Object) -> str:
     return f"{pod.namespace}/{pod.annotations.get(WORKLOAD, '')}"
+
+
+def _launches(job: Consumer) -> bool:
+    """Whether it may start other runs. Those would be stopped with it, however busy they are."""
+    return job.template.spec.get("serviceAccountName") == LAUNCH_ACCOUNT
+
+
+def _nodes_with_volumes(api: Api, pod: Object, nodes: Sequence[Object]) -> list[Object]:
+    """Returns the nodes on which a pod can have its volumes."""
+    allowed = list(nodes)
+    for terms in node_terms(api, pod.namespace, dict(pod.spec)):
+        allowed = [node for node in allowed if is_selected(node, terms)]
+    return allowed
 
 
 def _series(job: Consumer) -> str:

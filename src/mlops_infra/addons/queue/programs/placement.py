@@ -87,7 +87,7 @@ def complete(api: Api, namespace: str, workload: Json) -> list[Json]:
     for index, pods in enumerate(workload["spec"]["podSets"]):
         spec = pods["template"]["spec"]
         affinity = spec.get("affinity", {})
-        for terms in _node_terms(api, namespace, spec):
+        for terms in node_terms(api, namespace, spec):
             required = affinity.setdefault("nodeAffinity", {}).setdefault(_REQUIRED, {"nodeSelectorTerms": [{}]})
             # Terms are alternatives, and a node has to meet one of each list.
             required["nodeSelectorTerms"] = [
@@ -110,7 +110,7 @@ def has_moved(api: Api, workload: Json) -> bool:
     """Whether a volume of a Workload is on other nodes than when `complete` saw it."""
     for spec in (pods["template"]["spec"] for pods in workload["spec"]["podSets"]):
         required = spec.get("affinity", {}).get("nodeAffinity", {}).get(_REQUIRED, {}).get("nodeSelectorTerms", [{}])
-        for terms in _node_terms(api, workload["metadata"]["namespace"], spec):
+        for terms in node_terms(api, workload["metadata"]["namespace"], spec):
             if not all(any(_includes(own, term) for term in terms) for own in required):
                 return True
     return False
@@ -120,7 +120,7 @@ def _includes(term: Json, other: Json) -> bool:
     return all(rule in term.get(key, ()) for key, rules in other.items() for rule in rules)
 
 
-def _node_terms(api: Api, namespace: str, spec: Json) -> Iterator[list[Json]]:
+def node_terms(api: Api, namespace: str, spec: Json) -> Iterator[list[Json]]:
     """Yields the node selector terms of a pod's `nodeName`, and of each of its bound volumes."""
     if name := spec.get("nodeName"):
         yield [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}]

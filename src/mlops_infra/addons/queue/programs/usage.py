@@ -9,7 +9,7 @@ from mlops_infra.addons.queue.programs.config_maps import CONFIG_MAPS, publish
 from mlops_infra.addons.queue.programs.exporters import PERIOD
 from mlops_infra.kube.cards import NodeMetrics
 from mlops_infra.kube.fit import requests_of
-from mlops_infra.kube.guarantees import person_of
+from mlops_infra.kube.guarantees import WORKLOAD, person_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.web import Json
@@ -36,12 +36,16 @@ def _day(days_ago: int) -> str:
     return time.strftime("%Y-%m-%d", time.gmtime(time.time() - days_ago * 86400))
 
 
-def _days_in(stored: Json | None) -> Json:
-    return dict(json.loads(stored["data"]["json"])) if stored else {}
+def _days_in(stored: Json | None, key: str) -> Json:
+    return dict(json.loads(stored["data"].get(key, "{}"))) if stored else {}
 
 
 class Usage:
-    """The usage of GPUs. Its ConfigMap has {DAY: {"TEAM/PERSON": [held, measured, used]}}, in GPU seconds."""
+    """The usage of GPUs. Its ConfigMap has {DAY: {"TEAM/PERSON": [held, measured, used]}}, in GPU seconds.
+
+    Under `queued` it has {DAY: {"TEAM/PERSON": held}} of the last days, only for Jobs: whoever has released the team's
+    endpoint must not wait for that.
+    """
 
     def __init__(self, settings: Json) -> None:
         self.settings, self.sampled = settings, time.monotonic()
@@ -51,13 +55,13 @@ class Usage:
         self._days_at = float("-inf")
 
     def recent_hours(self, api: Api) -> dict[str, float]:
-        """Returns the GPU hours that each "TEAM/PERSON" has held lately. Each day counts half as much as the next."""
+        """Returns the GPU hours of the Jobs of each "TEAM/PERSON". Each day counts half as much as the next."""
         # Another replica may have counted since this one did.
         if time.monotonic() - self._days_at > _LONGEST:
-            self._remember(_days_in(api.get(f"{CONFIG_MAPS}/mlops-usage")))
+            self._remember(_days_in(api.get(f"{CONFIG_MAPS}/mlops-usage"), "queued"))
         hours = defaultdict[str, float](float)
         for age in range(_RECENT_DAYS):
-            for name, (held, *_) in self._days.get(_day(age), {}).items():
+            for name, held in self._days.get(_day(age), {}).items():
                 hours[name] += held / 3600 / 2**age
         return hours
 
@@ -75,19 +79,29 @@ class Usage:
         samples = list(self.samples(pods, metrics, seconds))
         if samples:
             stored = api.get(f"{CONFIG_MAPS}/mlops-usage")
-            days = _days_in(stored)
+            days = _days_in(stored, "json")
             today = days.setdefault(_day(0), {})
             for team, person, amounts in samples:
                 before = today.get(f"{team}/{person}", (0, 0, 0))
                 today[f"{team}/{person}"] = [round(old + new, 1) for old, new in zip(before, amounts, strict=True)]
             while len(days) > _DAYS or len(json.dumps(days)) > _BYTES:
                 del days[min(days)]
-            publish(api, "mlops-usage", stored, days)
-            self._remember(days)
+            queued = self._with_jobs(_days_in(stored, "queued"), pods, seconds)
+            publish(api, "mlops-usage", stored, days, queued=queued)
+            self._remember(queued)
         self.sampled = now
         for team, person, amounts in samples:
             for name, amount in zip(_NAMES, amounts, strict=True):
                 self.totals[f'mlops_gpu_{name}_seconds_total{{team="{team}",person="{person}"}}'] += amount
+
+    def _with_jobs(self, days: Json, pods: list[Object], seconds: float) -> Json:
+        recent = {day: held for day, held in days.items() if day > _day(_RECENT_DAYS)}
+        today = recent.setdefault(_day(0), {})
+        for pod in pods:
+            if WORKLOAD in pod.annotations and (gpus := self.held(pod)):
+                name = f"{pod.namespace}/{person_of(pod)}"
+                today[name] = round(today.get(name, 0) + gpus * seconds, 1)
+        return recent
 
     def samples(
         self, pods: list[Object], metrics: Mapping[str, NodeMetrics], seconds: float

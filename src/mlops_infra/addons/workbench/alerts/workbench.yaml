@@ -36,7 +36,8 @@ groups:
         expr: >-
           max by (namespace, person, run) (label_replace(label_replace(
             kube_job_annotations{job_name=~"[a-z]+-[0-9a-f]{8}", annotation_mlops_person!="", annotation_mlops_stopped_as_idle=""}
-              and on (namespace, job_name) (kube_job_failed{condition="true"} > 0 unless kube_job_failed{condition="true"} offset 1h > 0),
+              and on (namespace, job_name) (kube_job_failed{condition="true"} > 0
+                unless on (namespace, job_name) kube_job_failed{condition="true"} offset 1h > 0),
             "person", "$1", "annotation_mlops_person", "(.+)"), "run", "$1", "job_name", ".+-(.+)"))
         labels: {severity: warning}
         annotations:
@@ -48,7 +49,8 @@ groups:
         expr: >-
           max by (namespace, person, run) (label_replace(label_replace(
             kube_job_annotations{job_name=~"[a-z]+-[0-9a-f]{8}", annotation_mlops_person!="", annotation_mlops_stopped_as_idle!=""}
-              and on (namespace, job_name) (kube_job_failed{condition="true"} > 0 unless kube_job_failed{condition="true"} offset 1h > 0),
+              and on (namespace, job_name) (kube_job_failed{condition="true"} > 0
+                unless on (namespace, job_name) kube_job_failed{condition="true"} offset 1h > 0),
             "person", "$1", "annotation_mlops_person", "(.+)"), "run", "$1", "job_name", ".+-(.+)"))
         labels: {severity: warning}
         annotations:
