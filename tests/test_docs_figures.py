@@ -22,9 +22,9 @@ FIGURE = re.compile(
 
 
 def figures_of(text: str) -> set[str]:
-    """Durations, sizes and ratios, each with the short name of its unit. What a program prints is left out."""
+    """Durations, sizes and ratios, each with the short name of its unit. What a program prints or reads is left out."""
     found = set()
-    for match in FIGURE.finditer(re.sub(r"```(?:text|console)\n.*?```", "", text, flags=re.DOTALL)):
+    for match in FIGURE.finditer(re.sub(r"```(?:text|console|yaml)\n.*?```", "", text, flags=re.DOTALL)):
         *amounts, unit = filter(None, match.groups())
         unit = UNITS.get(unit.removesuffix("s"), unit)
         found |= {f"{amount} {unit}" for amount in amounts} or {unit}

@@ -28,7 +28,7 @@ hosts:
 network: {backend: vxlan-direct}
 lb: {ingress: {proxy_protocol: true}}
 ingress: {controller: traefik, domain: ml.example.test}
-ml: {tracking: true, registry: true, queue: true, quotas_count_artifacts: true}
+ml: {tracking: true, registry: true, queue: true, quotas_count_artifacts: true, fair_between_people: true, idle_gpus: 2h}
 workbench: {enabled: true}
 kubelet:
   protect_platform: true

@@ -144,7 +144,7 @@ def run_of(job: Json) -> Run:
 def _stopped_as_idle(run: Run, reason: str) -> Run:
     remedy = f"To resume from its files: mlops run --resume {run.id}"
     if run.kind == "notebook":
-        remedy = f"To continue with its files: mlops pull {run.id} && mlops notebook --gpus {run.gpus}"
+        remedy = f"To continue with its files: `mlops pull {run.id}`, then `mlops notebook --gpus {run.gpus}`"
     return replace(run, state="stopped", exit_code=1, reason=reason, remedy=remedy)
 
 
