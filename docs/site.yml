@@ -19,6 +19,7 @@ nav:
   - For data scientists:
       - Train:
           - how-to/run.md
+          - how-to/ui.md
           - how-to/distributed.md
           - how-to/failed-run.md
           - how-to/queue.md
@@ -44,6 +45,7 @@ nav:
           - reference/python-client.md
   - For administrators:
       - Set up:
+          - tutorials/one-gpu-server.md
           - how-to/install.md
           - how-to/small-platforms.md
           - tutorials/first-platform.md
