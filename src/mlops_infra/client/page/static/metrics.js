@@ -45,6 +45,16 @@ function isSystem(metric) {
   return metric.key.startsWith("system/");
 }
 
+function systemTitle(key) {
+  return key.replace(/^system\//, "")
+    .replace(/^rank_(\d+)\//, "Rank $1: ")
+    .replace(/gpu_(\d+)_utilization_percentage$/, "GPU $1 load (%)")
+    .replace(/gpu_(\d+)_memory_usage_megabytes$/, "GPU $1 memory (MB)")
+    .replace(/gpu_(\d+)_memory_usage_percentage$/, "GPU $1 memory (%)")
+    .replace(/cpu_utilization_percentage$/, "CPU load (%)")
+    .replace(/system_memory_usage_megabytes$/, "Memory (MB)");
+}
+
 function plots(metrics) {
   return [
     h("div.plots", metrics.slice(0, MOST_PLOTS).map(figure)),
@@ -54,7 +64,7 @@ function plots(metrics) {
 
 function figure(metric) {
   const key = `${metric.run} ${metric.key}`;
-  const title = metric.key.replace(/^system\//, "");
+  const title = isSystem(metric) ? systemTitle(metric.key) : metric.key;
   let content = h("div.loading");
   if (inSight.has(key)) {
     const query = { run: metric.run, key: metric.key, last: metric.last.join() };
