@@ -42,7 +42,8 @@ CONTAINERS = {
 }
 """The container with a program of ours, by the name of its Deployment."""
 PURE = re.compile(
-    r"mlops_infra\.(addons\.\w+\.programs\..*|pod\..*|kube\.(objects|fit|guarantees)\.py|(.*\.)?__init__\.py)"
+    r"mlops_infra\.(addons\.\w+\.programs\..*|pod\..*|(.*\.)?__init__\.py"
+    r"|kube\.(objects|fit|cards|giving_way|guarantees)\.py)"
 )
 IN_MLFLOW = {"boto3", "botocore", "mlflow", "sqlalchemy", "starlette", "uvicorn"}
 EVENT = {

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 from stand_in_platform import SETTINGS
 
-from mlops_infra.addons.queue.programs.teams import Teams
+import queue_objects
+from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.contract import ORDER, SETTINGS_MAP, Order
@@ -22,16 +23,6 @@ def pod(cpu, memory="0", metadata=(), **spec):
     return Object({"metadata": named, "spec": {"nodeName": "worker", "containers": containers, **spec}})
 
 
-class StandInApi:
-    """Takes what the sidecar publishes."""
-
-    def get(self, _):
-        return None
-
-    def call(self, _, __, body):
-        self.published = body
-
-
 @pytest.fixture(autouse=True)
 def _busy_node(platform):
     """Of the node's 8 CPUs and 32 GiB the platform has 6 and 2. The other CPUs are in use for now."""
@@ -43,9 +34,9 @@ def _busy_node(platform):
         pod("300m", restartPolicy="Never", **critical),
         pod("200m", metadata={"deletionTimestamp": "2026-01-01T00:00:00Z"}, **critical),
     ]
-    api = StandInApi()
-    Teams({"gpu": "nvidia.com/gpu", "guarantees": {}, "weights": {}}).watch(api, [], pods)
-    platform.kubernetes[BOARD] = api.published
+    api = queue_objects.StandInApi()
+    GpuWatch(queue_objects.SETTINGS).watch(api, [], pods)
+    platform.kubernetes[BOARD] = api.objects["mlops-queue"]
     platform.tell(replace(SETTINGS, has_queue=True).to_json())
 
 

@@ -198,7 +198,7 @@ def test_the_tail_of_a_log_needs_only_its_last_parts(platform, client, run, fetc
 
 def leave_note(platform, run, why, age=0):
     known = {name: getattr(run, name) for name in Origin.__annotations__ if hasattr(run, name)}
-    origin = Origin(**known, pod="pod", node="worker", rank=0, generation=1, logs="")
+    origin = Origin(**known | {"node": "worker"}, pod="pod", rank=0, generation=1, logs="")
     write_note(platform.kubernetes, Note(origin, why, time.time() - age, time.time() + 86400))
 
 
