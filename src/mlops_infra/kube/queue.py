@@ -162,4 +162,7 @@ def _last_answer(workload: Object) -> str:
     message = workload.conditions.get("QuotaReserved", {}).get("message")
     if re.search("insufficient (unused )?quota for nvidia", message or ""):
         return "it would borrow GPUs while a team waits for its guaranteed ones"
+    # The quota is never reached, so one of 0 is one that Kueue has not read since its start.
+    if re.search(r"insufficient quota for (cpu|memory) .*maximum capacity \(0\)", message or ""):
+        return "Kueue has not loaded its quotas yet"
     return f"Kueue has found no room for it: {message}" if message else "Kueue has not considered it yet"

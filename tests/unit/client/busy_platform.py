@@ -18,7 +18,7 @@ from stored_runs import commit
 from mlops_infra.client.base.login import NEW_GRANT, Login
 from mlops_infra.client.base.session import ForbiddenError
 from mlops_infra.client.page.app import create_app
-from mlops_infra.client.page.server import open_port, server_for
+from mlops_infra.client.page.server import listen, server_for
 from mlops_infra.kube.cards import Card, Holder
 from mlops_infra.pod.common import contract
 from mlops_infra.pod.common.contract import Identity, Order, Recipe, Result, Sweep
@@ -330,7 +330,7 @@ class BusyPlatform:
     @contextmanager
     def served(self):
         """Serves the page in a thread, and yields its address with the token."""
-        listener = open_port(0)
+        listener = listen(0)
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/#token={TOKEN}"
         server = server_for(create_app(self.session, TOKEN))
         Thread(target=server.run, args=([listener],), daemon=True).start()

@@ -124,7 +124,7 @@ def test_what_cannot_work_is_refused(platform, client, run, capsys):
 
     assert "highest rank" in refusal("--rank=1")
     with socket.create_server(("127.0.0.1", 0)) as taken:
-        assert "is not free" in refusal(f"--port={taken.getsockname()[1]}")
+        assert "is in use" in refusal(f"--port={taken.getsockname()[1]}")
     platform.kubernetes.is_operator = False
     assert "Only an operator" in refusal()
     client.stop(run)

@@ -78,6 +78,17 @@ def test_a_run_has_a_live_log_plots_and_files(tab, busy, ps):
     checks.check_download(tab, run["id"], "report.html", MARKUP)
 
 
+def test_tab_reaches_the_plots_below_the_window(tab, busy):
+    for number in range(20):
+        busy.log_metric(busy.training, f"score_{number:02}", [1, 2])
+    tab.visit(f"runs/{busy.training.identity.id}/metrics")
+    tab.focus("figure[aria-label=score_00] .area")
+    for number in range(1, 20):
+        tab.wait_for(f"figure[aria-label=score_{number:02}] .area")
+        tab.press("Tab")
+        tab.wait_for(f"figure[aria-label=score_{number:02}] .area:focus")
+
+
 def test_a_sweep_is_sorted_by_numbers(tab, busy):
     upwards, downwards = checks.sorted_column(tab, busy.sweep.identity.id, "depth")
     assert upwards == ["8"] * 4 + ["16"] * 4 + ["128"] * 4 == downwards[::-1]

@@ -188,6 +188,7 @@ class Session:
         remedy = "Check your network or VPN, and try again."
         if getproxies().keys() & {"https", "all"}:
             remedy += " To bypass your proxy, put the API's name or address into NO_PROXY; a range has no effect."
+        remedy += " If it lasts, ask your administrator to run `mlops-infra doctor`."
         return UnreachableError(brief, details=details, remedy=remedy)
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import errno
-import os
 import secrets
 import signal
 import socket
@@ -20,26 +18,14 @@ from starlette.types import ASGIApp
 from mlops_infra.client.base.login import home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.page.app import create_app
-from mlops_infra.errors import InfraError
+from mlops_infra.client.runs.forwarding import open_local_port
 
 USUAL_PORT = 8642
 
 
 def listen(port: int) -> socket.socket:
     """Opens this port. Without one it is the usual port, or else any free one."""
-    try:
-        return open_port(port or USUAL_PORT)
-    except OSError as error:
-        if not port:
-            return open_port(0)
-        problem = (
-            "is in use" if error.errno == errno.EADDRINUSE else f"cannot be opened: {os.strerror(error.errno or 0)}"
-        )
-        raise InfraError(f"The port {port} {problem}", remedy="Choose another one, or run: mlops ui") from None
-
-
-def open_port(port: int) -> socket.socket:
-    listener = socket.create_server(("127.0.0.1", port))
+    listener = open_local_port(port, USUAL_PORT)
     # asyncio sets this only for sockets of its own. Without it, each answer on an open connection waits for 40 ms.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return listener

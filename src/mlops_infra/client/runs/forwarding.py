@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -21,8 +23,12 @@ def open_local_port(chosen: int, usual: int) -> socket.socket:
         return socket.create_server(("127.0.0.1", chosen or usual))
     except OSError as error:
         if chosen:
-            brief = f"The port {chosen} is not free"
-            raise InfraError(brief, details=str(error), remedy="Choose another one, or leave --port out.") from None
+            problem = "is in use"
+            if error.errno != errno.EADDRINUSE:
+                problem = f"cannot be opened: {os.strerror(error.errno or 0)}"
+            raise InfraError(
+                f"The port {chosen} {problem}", remedy="Choose another one, or leave --port out."
+            ) from None
     return socket.create_server(("127.0.0.1", 0))
 
 

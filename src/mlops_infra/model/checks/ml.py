@@ -34,7 +34,9 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(("ml", "idle_gpus"), "GPUs are not measured that often", "write `1m` or more")
     for key, is_set in (("fair_between_people", ml.fair_between_people), ("idle_gpus", ml.idle_gpus)):
         if is_set and not ml.queue:
-            yield ConfigFinding(("ml", key), "it has no effect without the queue", "set `ml.queue: true`", warning=True)
+            yield ConfigFinding(
+                ("ml", key), f"`{key}` has no effect without the queue", "set `ml.queue: true`", warning=True
+            )
     if cluster.workbench.enabled and not (ml.tracking and teams):
         hint = "set `teams` or `access.operator_namespaces`" if ml.tracking else "set `ml.tracking: true`"
         yield ConfigFinding(("workbench", "enabled"), "`mlops` needs MLflow, and a namespace for its runs", hint)

@@ -149,7 +149,7 @@ class Ml(Section):
     only a person's own runs. It needs `queue`. `init` writes `true`."""
     idle_gpus: Span | None = None
     """A run or notebook whose GPUs have all been idle for this long is warned, and is stopped with its files saved if
-    somebody waits for them. It needs `queue`. `init` writes `2h`. Default: none is stopped."""
+    somebody waits for them. At least `1m`; it needs `queue`. `init` writes `2h`. Without this key none is stopped."""
     job_start_timeout: Span = "30m"
     """The time for a Job's pods to pull their images and run their init containers. Then the Job is queued again."""
     job_start_retries: Annotated[int, Field(ge=0, le=1000)] = 10

@@ -8,6 +8,8 @@ import { redraw, use } from "./store.js";
 import { empty, facts, searchField, section, shown } from "./widgets.js";
 
 const MOST_PLOTS = 60;
+// The next row is read too, because Tab reaches only plots that are drawn.
+const NEARBY_PIXELS = 400;
 let inSight = new Set();
 
 export function metricsTab(run) {
@@ -32,7 +34,7 @@ export function metricsTab(run) {
 export function findPlotsInSight() {
   const visible = [...document.querySelectorAll("figure[data-key]")].filter((figure) => {
     const { top, bottom } = figure.getBoundingClientRect();
-    return bottom > 0 && top < innerHeight;
+    return bottom > -NEARBY_PIXELS && top < innerHeight + NEARBY_PIXELS;
   });
   const keys = new Set(visible.map((figure) => figure.dataset.key));
   const hasNew = [...keys].some((key) => !inSight.has(key));

@@ -37,7 +37,11 @@ function ask(run, grant) {
     target.textContent = "Stopping…";
     const { error } = await act(`runs/${encodeURIComponent(run.id)}/stop`);
     if (error) showFailure(`${run.id} may not have been stopped`, error);
-    else closeDialog();
+    else {
+      closeDialog();
+      // The button that had the focus is about to go.
+      document.querySelector("main").focus();
+    }
     refresh();
   };
   show(`Stop ${whose} ${run.kind} ${run.name || run.id}?`, [h("pre.command", run.command), h("p", effect)], [
