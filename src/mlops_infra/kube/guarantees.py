@@ -17,7 +17,18 @@ from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.pod.common.contract import PERSON
 
-__all__ = ["JOB_UID", "PAUSED_UNTIL", "PERSON", "WORKLOAD", "Consumer", "Room", "Shares", "person_of", "usable_nodes"]
+__all__ = [
+    "JOB_UID",
+    "PAUSED_UNTIL",
+    "PERSON",
+    "WORKLOAD",
+    "Consumer",
+    "Room",
+    "Shares",
+    "person_of",
+    "usable_nodes",
+    "workload_of",
+]
 
 PAUSED_UNTIL = "mlops/paused-until"
 """The annotation of a Workload that is inactive until this time, in seconds since 1970."""
@@ -32,6 +43,11 @@ _HOURS_AHEAD = 1
 
 def person_of(pod: Object) -> str:
     return re.sub(r"[^\w.@-]", "_", pod.annotations.get(PERSON, ""), flags=re.ASCII)[:54] or "unknown"
+
+
+def workload_of(pod: Object) -> str:
+    """Returns the full name of a queued pod's Workload."""
+    return f"{pod.namespace}/{pod.annotations.get(WORKLOAD, '')}"
 
 
 @dataclass(eq=False)
@@ -80,7 +96,7 @@ def _consumers(workloads: Iterable[Object], pods: Iterable[Object]) -> Iterator[
     of_workload = defaultdict[str, list[Object]](list)
     for pod in pods:
         if "deletionTimestamp" not in pod.metadata:
-            of_workload[f"{pod.namespace}/{pod.annotations.get(WORKLOAD, '')}"].append(pod)
+            of_workload[workload_of(pod)].append(pod)
     for workload in workloads:
         own, (asked, *_) = of_workload.pop(workload.full_name, []), workload.spec["podSets"]
         done = sum(pod_set["count"] for pod_set in workload.status.get("reclaimablePods", ()))

@@ -8,11 +8,10 @@ from dataclasses import dataclass
 from mlops_infra.client.base.session import ForbiddenError, Session
 from mlops_infra.kube.cards import Card, Holder, cards_of, holder_of
 from mlops_infra.kube.objects import Object
+from mlops_infra.pod.common.contract import known_fields
 from mlops_infra.pod.common.load import FRESH_SECONDS
+from mlops_infra.pod.common.store_needs import UNFINISHED_PODS
 from mlops_infra.pod.common.web import Json
-
-UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
-"""The field selector for the pods that hold room."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,9 +32,9 @@ def list_cards(session: Session) -> Cards:
     nodes = session.items("nodes", namespace="")
     has_all_holders = True
     try:
-        pods = session.items("pods", namespace="", fieldSelector=UNFINISHED)
+        pods = session.items("pods", namespace="", fieldSelector=UNFINISHED_PODS)
     except ForbiddenError:
-        pods = session.items("pods", fieldSelector=UNFINISHED)
+        pods = session.items("pods", fieldSelector=UNFINISHED_PODS)
         has_all_holders = False
     return Cards(cards_of(map(Object, nodes), map(Object, pods), {}, {}, time.time()), has_all_holders)
 
@@ -44,16 +43,13 @@ def _name_own_holders(session: Session, cards: list[Card]) -> None:
     """Adds the runs and endpoints of this namespace, which are not published for all teams."""
     if not any(holder.team == session.namespace for card in cards for holder in card.holders):
         return
-    own = {pod["metadata"]["uid"]: holder_of(Object(pod)) for pod in session.items("pods", fieldSelector=UNFINISHED)}
+    own = {
+        pod["metadata"]["uid"]: holder_of(Object(pod)) for pod in session.items("pods", fieldSelector=UNFINISHED_PODS)
+    }
     for card in cards:
         card.holders = [own.get(holder.pod, holder) for holder in card.holders]
 
 
 def _published_card(card: Json) -> Card:
-    holders = [Holder(**_known(holder, Holder)) for holder in card["holders"]]
-    return Card(**_known(card | {"holders": holders}, Card))
-
-
-def _known(published: Json, kind: type) -> Json:
-    """Passes over the fields of later releases."""
-    return {name: value for name, value in published.items() if name in kind.__annotations__}
+    holders = [Holder(**known_fields(holder, Holder)) for holder in card["holders"]]
+    return Card(**known_fields(card | {"holders": holders}, Card))

@@ -31,11 +31,6 @@ class Page:
     older: str
 
 
-def experiment_ids(tracking: Tracking) -> list[str]:
-    listed = tracking.post("experiments/search", max_results=10_000).get("experiments", ())
-    return [experiment["experiment_id"] for experiment in listed]
-
-
 def search_runs(tracking: Tracking, experiments: Sequence[str], condition: str, most: int) -> list[Json]:
     """Returns the newest runs of MLflow that meet a condition."""
     if not experiments:

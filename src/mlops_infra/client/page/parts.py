@@ -13,15 +13,17 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import storage_of
 from mlops_infra.client.page.endpoints import describe_endpoints
 from mlops_infra.client.page.files import list_saved
-from mlops_infra.client.page.history import ended_runs, experiment_ids, read_page
+from mlops_infra.client.page.history import ended_runs, read_page
 from mlops_infra.client.page.log_tail import Logs
 from mlops_infra.client.page.metrics import list_metrics, read_points, sweep_rows
 from mlops_infra.client.page.reads import FRESH_SECONDS, Read, Reading, Reads
+from mlops_infra.client.runs.pod_access import is_allowed
 from mlops_infra.client.runs.runs import Run, all_runs, find_run, own_jobs, stop_with_children, under_way
 from mlops_infra.client.runs.schedules import list_schedules
 from mlops_infra.client.runs.submit import trials_of
 from mlops_infra.pod.common import load
 from mlops_infra.pod.common.job import ID
+from mlops_infra.pod.common.tracking import experiment_ids
 from mlops_infra.pod.common.web import Json
 
 PATIENCE = 3.0
@@ -199,9 +201,8 @@ class Parts:
         return ids
 
     def _may(self, verb: str, **resource: str) -> bool:
-        def read() -> Any:
-            review = {"spec": {"resourceAttributes": {"namespace": self._session.namespace, "verb": verb, **resource}}}
-            return self._session.api("POST", "selfsubjectaccessreviews", review, namespace="")["status"]["allowed"]
+        def read() -> bool:
+            return is_allowed(self._session, verb, **resource)
 
         return bool(self._reads.get(("may", verb, *resource.values()), read, _RARE).result())
 

@@ -25,6 +25,10 @@ def refuse_without_program(run: Run, rank: int) -> None:
 
 def may_use(session: Session, subresource: str) -> bool:
     """Whether the grant allows `exec` or `portforward` in the namespace's pods."""
-    asked = {"namespace": session.namespace, "verb": "create", "resource": "pods", "subresource": subresource}
-    review = {"spec": {"resourceAttributes": asked}}
+    return is_allowed(session, "create", resource="pods", subresource=subresource)
+
+
+def is_allowed(session: Session, verb: str, **resource: str) -> bool:
+    """Whether the grant allows this in the namespace."""
+    review = {"spec": {"resourceAttributes": {"namespace": session.namespace, "verb": verb, **resource}}}
     return bool(session.api("POST", "selfsubjectaccessreviews", review, namespace="")["status"]["allowed"])

@@ -37,7 +37,7 @@ from mlops_infra.pod.common.job import (
 )
 from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.text import span_text
-from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, tags_of
+from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, experiment_ids, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
@@ -321,8 +321,7 @@ def find_run(session: Session, name: str) -> Run:
 
 def _search(session: Session, condition: str) -> list[Run]:
     """Returns the runs of `mlops` as MLflow has recorded them, the newest first."""
-    listed = session.tracking.post("experiments/search", max_results=10_000).get("experiments", ())
-    if not (experiments := [experiment["experiment_id"] for experiment in listed]):
+    if not (experiments := experiment_ids(session.tracking)):
         return []
     asked = {
         "filter": f"{condition} and tags.`mlops.kind` like '%'",

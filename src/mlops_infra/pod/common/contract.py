@@ -83,7 +83,7 @@ def _read(text: str | bytes) -> dict[str, Any]:
     return values
 
 
-def _known(values: Mapping[str, Any], of: type) -> dict[str, Any]:
+def known_fields(values: Mapping[str, Any], of: type) -> dict[str, Any]:
     """Returns those of the values that are fields of this dataclass."""
     return {known.name: values[known.name] for known in fields(of) if known.name in values}
 
@@ -124,7 +124,7 @@ class Settings:
     @classmethod
     def from_json(cls, text: str) -> Settings:
         """Passes over the fields of later releases. Raises NewerFormatError."""
-        return cls(**_known(_read(text), cls))
+        return cls(**known_fields(_read(text), cls))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -305,18 +305,18 @@ class Recipe:
         """Raises NewerFormatError also for an unknown field, without which the run would be another one."""
         values = _read(text)
         needs = values.get("needs") or {}
-        if values != _known(values, cls) or needs != _known(needs, Needs):
+        if values != known_fields(values, cls) or needs != known_fields(needs, Needs):
             raise NewerFormatError
         return _recipe_among(values)
 
 
 def _recipe_among(values: Mapping[str, Any]) -> Recipe:
-    known = _known(values, Recipe)
+    known = known_fields(values, Recipe)
     parts: dict[str, type] = {"needs": Needs, "resumes": Earlier, "client": StoredClient}
     parts |= {"sweep": Sweep, "timetable": Timetable, "weights": Weights}
     for name, kind in parts.items():
         if known.get(name):
-            known[name] = kind(**_known(known[name], kind))
+            known[name] = kind(**known_fields(known[name], kind))
     return Recipe(**known)
 
 
@@ -472,12 +472,12 @@ class Order:
         values = _read(text)
         return cls(
             recipe=_recipe_among(values),
-            identity=Identity(**_known(values, Identity)),
+            identity=Identity(**known_fields(values, Identity)),
             cache_size=values["cache_size"],
             has_node_keeper=values.get("has_node_keeper", False),
             keeps_folders=values.get("keeps_folders", False),
-            rollout=Rollout(**_known(values, Rollout)) if "serving" in values else None,
-            placement=Gpus(**_known(values.get("placement", {}), Gpus)),
+            rollout=Rollout(**known_fields(values, Rollout)) if "serving" in values else None,
+            placement=Gpus(**known_fields(values.get("placement", {}), Gpus)),
         )
 
 
@@ -499,4 +499,4 @@ class Result:
     def of_job(cls, job: Mapping[str, Any]) -> Result | None:
         """Returns None while no pod has reported one."""
         text = job["metadata"].get("annotations", {}).get(RESULT)
-        return cls(**_known(json.loads(text), cls)) if text else None
+        return cls(**known_fields(json.loads(text), cls)) if text else None

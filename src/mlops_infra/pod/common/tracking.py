@@ -33,6 +33,11 @@ def tags_of(run: Json) -> dict[str, str]:
     return {tag["key"]: tag["value"] for tag in run["data"].get("tags", ())}
 
 
+def experiment_ids(tracking: Tracking) -> list[str]:
+    listed = tracking.post("experiments/search", max_results=10_000).get("experiments", ())
+    return [experiment["experiment_id"] for experiment in listed]
+
+
 def log_name(pod: Json) -> str:
     """Returns the folder of a pod's log below `logs`. These names sort by age."""
     return f"{pod['metadata']['creationTimestamp'].replace(':', '')}-{pod['metadata']['name']}"

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from mlops_infra.pod.common.contract import Recipe
 from mlops_infra.pod.common.job import PARENT_TAG
 from mlops_infra.pod.common.metric_names import programs_metrics
-from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
+from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, experiment_ids, tags_of
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.children import derived_id
 
@@ -78,9 +78,8 @@ def read_trials(tracking: Tracking, sweep_id: str, all_values: Sequence[dict[str
 
 def runs_tagged(tracking: Tracking, tag: str, value: str) -> Iterator[Json]:
     """Yields the runs of all experiments that have this tag, the oldest first."""
-    listed = tracking.post("experiments/search", max_results=10_000).get("experiments", ())
     asked = {
-        "experiment_ids": [experiment["experiment_id"] for experiment in listed],
+        "experiment_ids": experiment_ids(tracking),
         "filter": f"tags.`{tag}` = '{value}'",
         # A run that somebody has deleted there must not be repeated.
         "run_view_type": "ALL",

@@ -8,7 +8,7 @@ from functools import partial
 from mlops_infra.addons.queue.programs.placement import node_terms
 from mlops_infra.kube.fit import is_selected
 from mlops_infra.kube.giving_way import idle_seconds, in_the_way, may_be_stopped
-from mlops_infra.kube.guarantees import WORKLOAD, Consumer, Shares, person_of
+from mlops_infra.kube.guarantees import Consumer, Shares, person_of, workload_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api, path_of
 from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT
@@ -36,7 +36,7 @@ class IdleRuns:
         self.stopped &= {workload.full_name for workload in workloads}
         return (
             [workload for workload in workloads if workload.full_name not in self.stopped],
-            [pod for pod in pods if _workload_of(pod) not in self.stopped],
+            [pod for pod in pods if workload_of(pod) not in self.stopped],
         )
 
     def watch(self, api: Api, shares: Shares, nodes: Sequence[Object], pods: Sequence[Object]) -> bool:
@@ -50,7 +50,7 @@ class IdleRuns:
         if not idle:
             return False
         idle.sort(key=lambda job: -seconds[job])
-        terminating = {_workload_of(pod) for pod in pods if "deletionTimestamp" in pod.metadata}
+        terminating = {workload_of(pod) for pod in pods if "deletionTimestamp" in pod.metadata}
         ending = [job for job in shares.all if not job.pods and job.source.full_name in terminating]
         before = len(self.stopped)
         for job, claimant in in_the_way(shares, nodes, idle, ending, partial(_nodes_with_volumes, api)).items():
@@ -61,10 +61,6 @@ class IdleRuns:
             else:
                 self.stopped.add(job.source.full_name)
         return len(self.stopped) > before
-
-
-def _workload_of(pod: Object) -> str:
-    return f"{pod.namespace}/{pod.annotations.get(WORKLOAD, '')}"
 
 
 def _launches(job: Consumer) -> bool:

@@ -7,7 +7,7 @@ and the team's quota, and Kueue would keep these booked even after the pods have
 import logging
 
 from mlops_infra.addons.queue.programs.placement import KUEUE, QUEUED_CLASS
-from mlops_infra.kube.guarantees import JOB_UID, WORKLOAD
+from mlops_infra.kube.guarantees import JOB_UID, workload_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api, path_of
 
@@ -19,10 +19,10 @@ def end_orphans(api: Api, workloads: list[Object], pods: list[Object]) -> None:
     orphaned = [workload for workload in workloads if JOB_UID in workload.labels and not _has_job(workload)]
     names = {workload.full_name for workload in orphaned}
     for pod in pods:
-        was_queued = _workload_of(pod) in names or pod.spec.get("priorityClassName") == QUEUED_CLASS
+        was_queued = workload_of(pod) in names or pod.spec.get("priorityClassName") == QUEUED_CLASS
         if was_queued and not _has_job(pod):
             _delete(api, path_of(pod.namespace, f"pods/{pod.name}"), pod)
-    in_use = set(map(_workload_of, pods))
+    in_use = set(map(workload_of, pods))
     for workload in orphaned:
         if workload.full_name not in in_use:
             _delete(api, f"{KUEUE}/namespaces/{workload.namespace}/workloads/{workload.name}", workload)
@@ -30,10 +30,6 @@ def end_orphans(api: Api, workloads: list[Object], pods: list[Object]) -> None:
 
 def _has_job(dependent: Object) -> bool:
     return any(owner["kind"] == "Job" for owner in dependent.metadata.get("ownerReferences", ()))
-
-
-def _workload_of(pod: Object) -> str:
-    return f"{pod.namespace}/{pod.annotations.get(WORKLOAD, '')}"
 
 
 def _delete(api: Api, path: str, orphan: Object) -> None:
