@@ -19,6 +19,7 @@ from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.snapshots.history import Saved
 from mlops_infra.pod.snapshots.packs import checked
+from mlops_infra.pod.snapshots.restore import fetch_pack
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry
 
 MOST_FILES = 5000
@@ -80,7 +81,7 @@ class Downloads:
 
     def _content(self, ticket: _Ticket) -> Iterator[bytes]:
         """Holds one pack at a time. If one is missing or damaged, the browser reports a failed download."""
-        folders = {pack: copy.packs_folder for copy in ticket.saved for pack in copy.snapshot.packs}
+        copies = {pack: copy for copy in ticket.saved for pack in copy.snapshot.packs}
         for pack, start, size in ticket.entry.pieces:
-            content = checked(self._session.tracking.download(f"{folders[pack]}/{pack}"), pack)
+            content = checked(fetch_pack(self._session.tracking, pack, copies[pack]), pack)
             yield content[start : start + size]

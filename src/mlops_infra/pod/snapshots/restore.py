@@ -59,11 +59,11 @@ def fetch_entries(
     """
     copies = {pack: copy for copy in saved for pack in copy.snapshot.packs}
     write_entries(
-        entries, top, lambda pack: checked(_fetch_pack(tracking, pack, copies[pack]), pack), progress, take_local
+        entries, top, lambda pack: checked(fetch_pack(tracking, pack, copies[pack]), pack), progress, take_local
     )
 
 
-def _fetch_pack(tracking: Tracking, pack: str, copy: Saved) -> bytes:
+def fetch_pack(tracking: Tracking, pack: str, copy: Saved) -> bytes:
     """Asks the run's own folder first. The server finds a borrowed pack there even if MLflow has deleted its lender."""
     try:
         return _download_patiently(tracking, f"{copy.packs_folder}/{pack}")
