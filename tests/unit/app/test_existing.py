@@ -227,8 +227,9 @@ def test_a_master_is_asked_twice_and_the_load_balancer_once(tmp_path: Path, monk
     found = read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
     assert (found.haproxy, found.silent) == (None, "10.0.0.2 refused the connection")
     platform.api[CLASSES] = Unknown("the API's answer is incomplete")
-    with pytest.raises(InfraError, match="the list of storageclasses could not be read"):
+    with pytest.raises(InfraError, match="the list of storageclasses could not be read") as unread:
         read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
+    assert unread.value.remedy.endswith("on the master: kubectl get --raw '/readyz?verbose'")
     master.answers[ADMIN_KUBECONFIG] = Unreadable("stat failed")
     with pytest.raises(InfraError, match=r"admin\.conf could not be read"):
         read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
