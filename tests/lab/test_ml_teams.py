@@ -252,13 +252,19 @@ def test_a_guaranteed_run_whose_node_dies_takes_a_borrowers_gpus(lab, ada):
 
 
 def test_a_backup_brings_a_team_back_to_bare_hosts(lab, ada, sam):
+    def read_usage():
+        usage = ada.json("usage")
+        # The store's free space follows the disks, which a restore does not bring back.
+        del usage["storage"]["in_store"]
+        return usage
+
     ada.write("fill.py", FILL)
     ada.shell("""python fill.py '{"kept/file": "kept"}'""")
     id_ = ada.json("run", "--data=s3://vision/kept:/data", "cp", "/data/file", "/shared/kept")["id"]
     configure(lab.config, backup={"copies": [vault(lab.on, address=LB)], "volumes": {"enabled": True}})
     lab("lab", "up", "--yes", timeout=900)  # The mirror gets rclone.
     up(lab)
-    hours = ada.json("usage")
+    before = read_usage()
     lab.json("backup", "volumes")
     lab.json("backup", "etcd")
     assert lab.json("backup", "drill", timeout=900)["ml"]["missing"] == []
@@ -267,6 +273,9 @@ def test_a_backup_brings_a_team_back_to_bare_hosts(lab, ada, sam):
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert done.get("smoke", {}).get("ok"), done
     wait_until_healthy(lab)
-    assert ada.json("usage") == hours and "fetching" in ada("logs", id_).stdout
+    after = read_usage()
+    assert after["storage"] == before["storage"]
+    assert after == before
+    assert "fetching" in ada("logs", id_).stdout
     again = ada("run", "--gpus=1", "--data=s3://vision/kept:/data", "cat", "/data/file", "/shared/kept")
     assert again.stdout.endswith("keptkept") and "No run" in sam("logs", id_, rc=1).stderr
