@@ -125,6 +125,8 @@ def test_a_preempted_training_ends_as_an_undisturbed_one(lab, ada, sam):
     }
     assert "No run" in ada("logs", borrower, rc=1).stderr
 
+    # GPU hours are sampled, so a run that ends between two samples has none.
+    wait_for(lambda: any(one["held"] for one in ada.json("usage")["people"] if one["person"] == "ada"), 120, 5)
     ada("stop", own)
     *_, resumed, result = sam("logs", "--follow", borrower, timeout=200).stdout.splitlines()
     assert result == expected and int(resumed.removeprefix("from step ")) > 0
