@@ -14,7 +14,8 @@ if [ ! -e /etc/apt/sources.list.d/company.list ]; then
 fi
 case $1 in
 prepare)
-  apt-get -qy install --no-install-recommends containerd.io "kubelet=1.31.4-*" "kubeadm=1.31.4-*" "kubectl=1.31.4-*" conntrack iptables
+  # The mirror may also hold containerd 2, whose default configuration the edits below do not match.
+  apt-get -qy install --no-install-recommends "containerd.io=1.7.27*" "kubelet=1.31.4-*" "kubeadm=1.31.4-*" "kubectl=1.31.4-*" conntrack iptables
   mkdir -p /etc/systemd/system/containerd.service.d
   printf '[Service]\nLimitNOFILE=%s\n' "$(ulimit -Hn)" >/etc/systemd/system/containerd.service.d/company.conf
   containerd config default | sed -e 's/SystemdCgroup = false/SystemdCgroup = true/' \
