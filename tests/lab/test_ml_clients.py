@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 from earlier_release import earlier_release
 from ml_site import HOSTS, ml_platform, up
-from platform_lab import PlatformLab
+from platform_lab import PlatformLab, wait_for
 from workbench_site import Member
 
 pytestmark = [
@@ -70,7 +70,8 @@ def test_the_released_client_works_on_todays_platform(old, new):
     up(new.lab)
     assert old.call("shop", "/version") == (200, "new")
     old("rollback", "shop")
-    assert old.call("shop", "/version") == (200, "old")
+    # That release's rollback returns before the ingress has dropped the withdrawn replica.
+    wait_for(lambda: old.call("shop", "/version") == (200, "old"), 15, 1)
     serve(old, "old again")
     own = old.json("run", *COUNT)["id"]
     of_a_colleague = new.json("run", "--resume", own)["id"]
