@@ -49,6 +49,7 @@ MANIFEST_REMEDY = (
     "those that cluster.yaml no longer needs are then not deleted, and preflight may take the host for a used one."
 )
 
+_DOCTOR = "mlops-infra doctor"
 _IO_ERRORS = (Unreadable("cannot be read"), Unreadable("stat failed"))
 """The other reasons of Unreadable describe the file, such as "not a regular file"."""
 _BUILT_IN = frozenset(
@@ -108,12 +109,12 @@ def unread_custom_objects(facts: Facts, probes: Iterable[Probe[Any]]) -> FailedR
     return failed_reads(facts, (probe for probe in probes if not is_built_in(probe)))
 
 
-def unread_error(failed: FailedReads, host: str) -> InfraError:
-    """The error for reads that have failed. `host`: where they ran, or API."""
+def unread_error(failed: FailedReads, host: str, *, check: str = _DOCTOR) -> InfraError:
+    """The error for reads that have failed. `host`: where they ran, or API. `check`: how to find the cause."""
     lines = sorted(f"{_subject(probe)}: {reason}" for probe, reason in failed.items())
     first = min(map(_subject, failed))
     more = f" and {len(failed) - 1} more" if len(failed) > 1 else ""
-    way_out = MANIFEST_REMEDY if MANIFEST in failed else "If it fails again: mlops-infra doctor"
+    way_out = MANIFEST_REMEDY if MANIFEST in failed else f"If it fails again: {check}"
     return InfraError(
         f"{first}{more} could not be read",
         host="" if host == API else host,
@@ -122,10 +123,10 @@ def unread_error(failed: FailedReads, host: str) -> InfraError:
     )
 
 
-def require_reads(facts: Facts, probes: Iterable[Probe[Any]], host: str) -> None:
+def require_reads(facts: Facts, probes: Iterable[Probe[Any]], host: str, *, check: str = _DOCTOR) -> None:
     """Raises InfraError if the read of one of these probes has failed."""
     if failed := failed_reads(facts, probes):
-        raise unread_error(failed, host)
+        raise unread_error(failed, host, check=check)
 
 
 def read_again(

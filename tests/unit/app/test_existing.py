@@ -229,10 +229,11 @@ def test_a_master_is_asked_twice_and_the_load_balancer_once(tmp_path: Path, monk
     platform.api[CLASSES] = Unknown("the API's answer is incomplete")
     with pytest.raises(InfraError, match="the list of storageclasses could not be read") as unread:
         read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
-    assert unread.value.remedy.endswith("on the master: kubectl get --raw '/readyz?verbose'")
+    assert unread.value.remedy.endswith("on the master, run kubectl get --raw '/readyz?verbose'")
     master.answers[ADMIN_KUBECONFIG] = Unreadable("stat failed")
-    with pytest.raises(InfraError, match=r"admin\.conf could not be read"):
+    with pytest.raises(InfraError, match=r"admin\.conf could not be read") as unread:
         read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
+    assert unread.value.remedy.endswith("on the master, run sudo ls -lR /etc/kubernetes")
     del master.answers[ADMIN_KUBECONFIG]
     del master.files["/etc/kubernetes/manifests/kube-apiserver.yaml"]
     with pytest.raises(InfraError, match="not a master"):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -17,7 +17,7 @@ from mlops_infra.app.site.ssh_targets import targets_of, transport_of
 from mlops_infra.app.trust import trust
 from mlops_infra.core import ApiList, ApiObject, Command, Event, Facts, Probe, ReadText
 from mlops_infra.engine.connect import Connections, Master, observe_all
-from mlops_infra.engine.failed_reads import failed_reads, unread_error
+from mlops_infra.engine.failed_reads import require_reads
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation, ProbeSet
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.errors import Declined, InfraError, UsageError
@@ -40,6 +40,9 @@ MONITORING = ApiObject("v1", "Namespace", "monitoring")
 SERVICE = ApiObject("v1", "Service", "kubernetes", "default")
 """Its address is in the certificate of every API server."""
 WORKLOADS = tuple(ApiList(kind, api_version="apps/v1") for kind in ("deployments", "daemonsets", "statefulsets"))
+# The usual advice is `doctor`, which needs the cluster.yaml that has yet to be written.
+_CHECK_FILES = "on the master, run sudo ls -lR /etc/kubernetes"
+_CHECK_API = "on the master, run kubectl get --raw '/readyz?verbose'"
 _API_SERVER = manifest_probe("kube-apiserver")
 _HAPROXY = ReadText("/etc/haproxy/haproxy.cfg")
 _QUERIES: frozenset[Probe[Any]] = frozenset(
@@ -82,7 +85,7 @@ def read_cluster(site: Site, login: Login, person: Person) -> Existing:
     with _connected(context, login, person) as connections:
         on_host = ProbeSet({name: MANIFESTS | {ADMIN_KUBECONFIG, look}}, frozenset())
         facts = _facts(observe_all(connections, ShWire(), on_host, (), _quietly))
-        _require_reads(facts, MANIFESTS | {ADMIN_KUBECONFIG}, login, check="sudo ls -lR /etc/kubernetes")
+        require_reads(facts, MANIFESTS | {ADMIN_KUBECONFIG}, login.address, check=_CHECK_FILES)
         manifest = facts.value(_API_SERVER)
         if manifest is None or facts.value(ADMIN_KUBECONFIG) is None:
             raise InfraError(
@@ -101,20 +104,12 @@ def read_cluster(site: Site, login: Login, person: Person) -> Existing:
             or "there is no ConfigMap kubeadm-config",
             remedy="on the master: kubectl -n kube-system get configmap kubeadm-config",
         )
-    _require_reads(api, _QUERIES, login, check="kubectl get --raw '/readyz?verbose'")
+    require_reads(api, _QUERIES, login.address, check=_CHECK_API)
     said = facts.value(look)
     lines = [line.partition(" ")[::2] for line in (said.stdout if said else "").splitlines()]
     addresses, names = (tuple(text for kind, text in lines if kind == wanted) for wanted in ("address", "name"))
     endpoint = next((text for kind, text in lines if kind == "endpoint"), "")
     return _with_haproxy(Existing(api, master, endpoint, addresses, names, files=facts), context, login, person)
-
-
-def _require_reads(facts: Facts, probes: Iterable[Probe[Any]], login: Login, *, check: str) -> None:
-    """Raises InfraError if a read has failed. It suggests `check`, because `doctor` needs a cluster.yaml."""
-    if failed := failed_reads(facts, probes):
-        error = unread_error(failed, login.address)
-        error.remedy = f"Run again. If it fails again, check on the master: {check}"
-        raise error
 
 
 def _flag(name: str, pattern: str, manifest: str) -> str:
