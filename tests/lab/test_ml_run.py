@@ -130,7 +130,10 @@ def test_a_job_that_a_backup_brings_back_does_not_run_again(lab, ada):
     }
     for added_by_kueue in ("schedulingGates", "nodeSelector"):
         pod["spec"].pop(added_by_kueue, None)
-    lab.kubectl(f"create -f - <<'END'\n{json.dumps(secret)}{json.dumps(job)}\nEND")
+    # A restore of etcd passes no admission. Through the API, only the Job's own grant may create it with its login.
+    grant = job["metadata"]["labels"]["mlops/login"].partition("-")[0]
+    create = f"create --as ada:{grant} --as-group system:masters"
+    lab.kubectl(f"{create} -f - <<'END'\n{json.dumps(secret)}{json.dumps(job)}\nEND")
     assert ada("logs", "-f", id_, timeout=90).stdout == "once\n"
     lab.kubectl(f"-n apps wait --for=condition=Complete job/run-{id_} --timeout=60s")
 
