@@ -34,10 +34,22 @@ from ubuntu_programs import coreutils
 NONCE = "0123456789abcdef"
 SHELLS = tuple(s for s in ("dash", "bash", "busybox") if shutil.which(s))
 
+_HIDDEN = """
+/etc/cni /opt/cni /var/lib/cni
+/etc/containerd /var/lib/containerd /var/lib/containers /var/lib/docker /var/lib/nerdctl
+/etc/kubernetes /var/lib/etcd /var/lib/kubelet
+"""
+"""What container tools and Kubernetes have left on this machine. The scripts would take it for the host's own."""
+
 _SETUP = """
 set -e
 mount -t tmpfs -o mode=755 tmpfs "$1"
 mkdir "$1/upper" "$1/work" "$1/root"
+# A device 0:0 is a whiteout: the overlay hides that path, however much is below it.
+for path in $4; do
+  (umask 022 && mkdir -p "$1/upper${path%/*}")
+  mknod "$1/upper$path" c 0 0
+done
 mount -t overlay overlay -o lowerdir=/,upperdir="$1/upper",workdir="$1/work" "$1/root"
 mount --rbind /proc "$1/root/proc"
 mount --rbind /dev "$1/root/dev"
@@ -64,7 +76,7 @@ class Sandbox:
         uutils = str(coreutils(version)) if version else ""
         self._dir = Path(tempfile.mkdtemp(prefix="mlops-sandbox-"))
         self._holder = subprocess.Popen(
-            ["unshare", "--mount", "--net", "sh", "-c", _SETUP, "sh", str(self._dir), shell, uutils],
+            ["unshare", "--mount", "--net", "sh", "-c", _SETUP, "sh", str(self._dir), shell, uutils, _HIDDEN],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
