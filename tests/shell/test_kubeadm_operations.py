@@ -218,7 +218,8 @@ def test_of_a_real_kubeadm_only_the_errors_are_shown(tmp_path: Path) -> None:
         "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion: v1.31.4\n"
     )
     command = [str(KUBEADM), "init", "phase", "preflight", "--dry-run", "--config", str(config)]
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env={}, check=False)
+    env = {"KUBEADM_INIT_DRYRUN_DIR": str(tmp_path)}
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=env, check=False)
     first, *errors = telling(done.stdout).splitlines()
     assert first.startswith("error execution phase preflight")
     assert errors and all(line.startswith("\t[ERROR ") for line in errors)
