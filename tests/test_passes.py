@@ -163,6 +163,12 @@ def test_a_file_that_would_take_too_long_is_left_out(checkout):
     assert selected(checkout, "--minutes", "30") == [f"test_apart.py::test_{name}" for name in "abc"]
 
 
+def test_the_list_counts_the_tests_that_have_no_pass(checkout):
+    pytest_in(checkout, APART, FAIL="1")
+    listed = pytest_in(checkout, "--list-changed", APART).stdout
+    assert "1 without a recorded pass" in listed and "last pass on" not in listed
+
+
 def test_with_little_time_the_latest_change_comes_first_and_a_run_of_nothing_fails(checkout):
     done = pytest_in(checkout, "--changed", "--minutes", "1", "tests")
     assert done.returncode != 0 and f"left out for lack of time: {APART} {STORY}" in done.stdout

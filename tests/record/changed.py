@@ -95,10 +95,11 @@ class Changed:
         total = 0
         for file in sorted(by_file, key=self._priority):
             minutes = self._expected_seconds(file, by_file[file].values()) / 60
-            last = f"last pass on {self._date_of(file)[:10]}" if file in self.passes else "no recorded pass"
             passes = last_passes(self.passes.get(file, []))
-            if any(test.name not in passes for test in by_file[file].values()):
-                last += "; the time is a guess"
+            if missing := sum(test.name not in passes for test in by_file[file].values()):
+                last = f"{missing} without a recorded pass, so the time is a guess"
+            else:
+                last = f"last pass on {self._date_of(file)[:10]}"
             line = f"  {file}: {len(by_file[file])} of its tests, about {minutes:.0f} min, {last}"
             if self.minutes is not None and total + minutes > self.minutes:
                 self.lines.append(f"{line}; left out for lack of time")
