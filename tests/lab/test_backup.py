@@ -164,8 +164,9 @@ def test_without_a_quorum_and_without_an_api_it_is_taken_all_the_same(platform: 
     assert platform.run("--lab", "backup", "verify").returncode == 0
     # After booting wait until the platform works, for the following tests.
     assert platform.up()["exit_code"] == 0
-    for master in MASTERS:
-        wait_for(lambda m=master: has_leader(platform, m), 120)  # type: ignore[misc]
+    # While no API server is ready, HAProxy passes requests to any, and one that is starting answers Forbidden.
+    ready = "curl -sk -m 5 https://127.0.0.1:6443/readyz"
+    wait_for(lambda: all(platform.on(master, ready, check=False) == "ok" for master in MASTERS), 120)
     wait_for(lambda: all(platform.nodes().values()), 120)
 
 
