@@ -74,7 +74,7 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
         kubectl(
             view.a_master,
             "-n ingress-nginx patch configmap ingress-nginx-controller --type merge -p "
-            '\'{"data":{"use-proxy-protocol":"false"}}\'',
+            '\'{"data":{"use-proxy-protocol":null}}\'',
         ),
         is_root_cause=True,
     )
