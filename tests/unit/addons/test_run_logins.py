@@ -3,6 +3,7 @@
 import base64
 import time
 from dataclasses import astuple, replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -95,6 +96,13 @@ def test_a_login_lasts_while_its_person_is_an_operator_of_its_team(cluster, othe
     logins.update(cluster, SETTINGS)
     cluster.known.clear()
     assert (RUN in cluster.users_with(job())) == lasts
+
+
+def test_an_update_waits_until_the_service_leads_to_mlflow(cluster, monkeypatch):
+    refused = RequestError(logins.MLFLOW, 0, "Connection refused")
+    monkeypatch.setattr(logins, "mlflow_users", Mock(side_effect=[refused, refused, {}]))
+    logins.update(cluster, SETTINGS)
+    assert cluster.users == {ADA.user}
 
 
 def test_only_an_unfinished_job_of_an_operators_grant_gets_one(cluster):

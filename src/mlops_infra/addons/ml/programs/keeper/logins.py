@@ -17,7 +17,7 @@ from pathlib import Path
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, create_buckets, is_full, working
 from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE, is_ready, path_of
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
+from mlops_infra.pod.common.web import Json, RequestError, address, repeated, request, unavailable
 
 LABEL = "mlops-infra-login"
 RUN_LABEL = "mlops-infra-run-login"
@@ -263,7 +263,9 @@ def add_mlflow_users(grants: list[Grant]) -> None:
 
 
 def mlflow(_: Api, __: Json, grants: list[Grant]) -> None:
-    gone = [name for name in set(mlflow_users()) - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
+    # `up` calls this as soon as a pod is ready. The Service refuses connections until kube-proxy knows that pod.
+    present = repeated(mlflow_users, retry_seconds=10)
+    gone = [name for name in set(present) - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
     for name in gone:
         delete_mlflow_user(name)
     add_mlflow_users(grants)
