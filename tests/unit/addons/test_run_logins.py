@@ -105,6 +105,20 @@ def test_an_update_waits_until_the_service_leads_to_mlflow(cluster, monkeypatch)
     assert cluster.users == {ADA.user}
 
 
+def test_an_update_does_not_repeat_a_request_that_has_timed_out(cluster, monkeypatch):
+    clock = Mock(return_value=0)
+
+    def time_out():
+        clock.return_value += 60
+        raise RequestError(logins.MLFLOW, 0, "timed out")
+
+    monkeypatch.setattr(logins.time, "monotonic", clock)
+    monkeypatch.setattr(logins, "mlflow_users", time_out)
+    with pytest.raises(SystemExit, match="timed out"):
+        logins.update(cluster, SETTINGS)
+    assert clock() == 60
+
+
 def test_only_an_unfinished_job_of_an_operators_grant_gets_one(cluster):
     cluster.grants.append(replace(NEXT, role="viewer"))
     assert not cluster.users_with(job(""), job("0000000b-1"), job("0000000c-1"), job(parent="a"), job(end="Failed"))

@@ -17,7 +17,7 @@ from pathlib import Path
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, create_buckets, is_full, working
 from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE, is_ready, path_of
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json, RequestError, address, repeated, request, unavailable
+from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
 
 LABEL = "mlops-infra-login"
 RUN_LABEL = "mlops-infra-run-login"
@@ -262,9 +262,24 @@ def add_mlflow_users(grants: list[Grant]) -> None:
         raise unavailable(f"MLflow has no role for {', '.join(without_role)} yet: mlops-infra ml apply")
 
 
+def wait_for_mlflow_users() -> dict[str, set[int]]:
+    """Returns `mlflow_users()` of an MLflow that may have just started.
+
+    Its Service refuses connections until kube-proxy knows the new pod. The ten seconds count from the first attempt:
+    the caller holds the lock, so a request that has timed out is not repeated.
+    """
+    end = time.monotonic() + 10
+    while True:
+        try:
+            return mlflow_users()
+        except RequestError as error:
+            if error.status or time.monotonic() >= end:
+                raise
+        time.sleep(1)
+
+
 def mlflow(_: Api, __: Json, grants: list[Grant]) -> None:
-    # `up` calls this as soon as a pod is ready. The Service refuses connections until kube-proxy knows that pod.
-    present = repeated(mlflow_users, retry_seconds=10)
+    present = wait_for_mlflow_users()
     gone = [name for name in set(present) - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
     for name in gone:
         delete_mlflow_user(name)
