@@ -2,7 +2,8 @@
 
 A line that begins with `$ ` is a command, which continues in the next line after a backslash. The lines up to the next
 command are its output: standard output and standard error together. `…` in it stands for any text in a line and, alone
-in a line, for any number of lines. The number of spaces between words does not count.
+in a line, for any number of lines. The number of spaces between words does not count. A page may leave out the progress
+messages of `mlops`, which depend on timing, but not its warnings.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ __all__ = ["Example", "examples_of", "masked", "matches", "outputs_of"]
 
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "--- end of example ---"
+_PROGRESS = re.compile(r"mlops: (?!warning|error)")
 _VARYING = {
     "SNAPSHOT": r"\b\d{8}-\d{6}(?=  )",
     "POD": r"(?<===> serve-)\S+",
@@ -60,7 +62,7 @@ def masked(text: str) -> str:
 def matches(expected: str, actual: str) -> bool:
     """Whether a command printed what the page says."""
     lines = actual.strip("\n").splitlines()
-    reached = {0}
+    reached = _past_progress({0}, lines)
     """Numbers of lines of `actual` that the expected lines so far can account for."""
     for line in expected.splitlines():
         if line.strip() == "…":
@@ -69,7 +71,17 @@ def matches(expected: str, actual: str) -> bool:
         words = (".*".join(map(re.escape, word.split("…"))) for word in line.split())
         pattern = re.compile(r"\s*" + r"\s+".join(words) + r"\s*")
         reached = {number + 1 for number in reached if number < len(lines) and pattern.fullmatch(lines[number])}
+        reached = _past_progress(reached, lines)
     return len(lines) in reached
+
+
+def _past_progress(reached: set[int], lines: list[str]) -> set[int]:
+    """Returns `reached`, and the numbers that are reached from there by leaving out progress messages."""
+    further = set(reached)
+    for number, line in enumerate(lines):
+        if number in further and _PROGRESS.match(line):
+            further.add(number + 1)
+    return further
 
 
 def outputs_of(

@@ -93,6 +93,9 @@ def test_examples_are_commands_with_their_output(tmp_path: Path) -> None:
         ("first\n…\nlast", "first\nlast", True),
         ("first\n…\nlast", "first\n2\n\n4\nlast", True),
         ("…\n2\n…", "1\n3", False),
+        ("mlops: b\n1", "mlops: a\nmlops: b\nmlops: c\n1\nmlops: d", True),
+        ("mlops: b\n1", "mlops: a\n1", False),
+        ("1", "mlops: warning: a\n1", False),
         ("1 (x)", "1 (x)", True),
     ],
 )
