@@ -84,7 +84,7 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
             f"The endpoints {', '.join(plan.endpoints)} go back to the versions that this bundle has.",
             "So do their keys: one that was withdrawn since works again, and a newer one stops working.",
             "One that was released after the last backup of volumes, or twice since this bundle, may lack its archive.",
-            "The last step names it. To mend it, run this with its model or command: mlops serve --keep --name NAME",
+            "The last step names it. To fix it, run this with its model or command: mlops serve --keep --name NAME",
         ]
     return joined(lines)
 
