@@ -31,6 +31,8 @@ _VARYING = {
     "HOURS": r"(?<=  )\d+\.\d\d +(\d+\.\d\d +\d+%|not measured)",
     "READY": r"(?<=  )\d+/\d+(?=  )",
     "ACCURACY": r"(?<=accuracy )\d\.\d+",
+    "CA": r"(?<=--cacert )/\S+",
+    "USED": r"(?<=mlops: used: ).*",
     "REQUESTS": r"\d+ of its \d+(?= requests)",
 }
 
