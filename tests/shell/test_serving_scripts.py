@@ -34,6 +34,8 @@ elif words[:2] == ["get", "node"]:
         print(marks.get(re.search(r"annotations\.([^}]*)}", wanted)[1], ""), end="")
     elif "unschedulable" in wanted:
         print("true" if node["cordoned"] else "", end="")
+    elif "bootID" in wanted:
+        print(node["ready"] + node["boot"], end="")
     else:
         print(node["ready"], end="")
 elif words[0] == "annotate":
@@ -127,6 +129,17 @@ def test_a_node_returns_only_when_it_is_well(cluster: Cluster) -> None:
     assert cluster.run(NODE.give_back("https://10.0.0.12:6443")).returncode == 0
     assert (cluster["annotations"], cluster["cordoned"]) == ({}, False)
     assert "https://10.0.0.12:6443" in str(cluster["asked"])
+
+
+@pytest.mark.parametrize(
+    ("ready", "boot", "returns"),
+    [("True", "first", False), ("False", "second", False), ("True", "second", True), ("True", "third", True)],
+)
+def test_a_rebooted_node_returns_when_it_is_ready_in_any_later_boot(cluster, ready, boot, returns):
+    cluster.run(NODE.drain())
+    cluster.set(ready=ready, boot=boot)
+    done = cluster.run(NODE.give_back(ended_boot="first"))
+    assert (done.returncode == 0, cluster["cordoned"]) == (returns, not returns)
 
 
 def test_a_job_that_started_just_before_the_cordon_is_not_evicted(cluster):

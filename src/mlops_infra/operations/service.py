@@ -140,10 +140,11 @@ class ServingNode:
             is_removed=self.reason is Reason.REMOVAL, launchers=" ".join(how.launchers),
         )  # fmt: skip
 
-    def give_back(self, api_server: str = "", boot: str = "") -> Operation:
+    def give_back(self, api_server: str = "", ended_boot: str = "") -> Operation:
         """Runs on a master: pods may start on this node again, unless it was cordoned before or is in maintenance.
 
-        Waits until its kubelet is Ready, in the boot with the ID `boot`, and the API server at this URL if it has one.
+        Waits until its kubelet is Ready, and the API server at this URL if it has one. A status from the boot with the
+        ID `ended_boot` does not count. Any later one does, because a machine may boot more than once.
         """
 
         def status(facts: Facts) -> OperationStatus:
@@ -154,7 +155,7 @@ class ServingNode:
         return operation(
             f"{RETURN}{self.name}", f"let pods start on {self.name}", frozenset({self._node}), status,
             "operations/return", deadline=SETTLING + 180, node=self.name, server=self.server, mark=self.reason.value,
-            api_server=api_server, boot=boot, patience=SETTLING,
+            api_server=api_server, ended_boot=ended_boot, patience=SETTLING,
         )  # fmt: skip
 
     # ------------------------------------------------------------------------------------------------------------

@@ -1,5 +1,7 @@
 """`hosts patch`: the order of hosts, when machines are rebooted, and what stops the rest."""
 
+import re
+
 import pytest
 from world import CONFIG, Killed, Person, budget, pod, without
 
@@ -87,6 +89,25 @@ def test_a_failure_stops_the_rest_and_the_next_run_returns_the_node(site):
     assert site.plan(Patch()).returning == ("w1",)
     assert site.run(Patch(("w1", "w2"))).exit_code is ExitCode.DONE
     assert (site.out_of_service, site.hosts["w2"].has_update) == (set(), False)
+
+
+@pytest.mark.parametrize("has_reported", [False, True])
+def test_a_resumed_return_ignores_only_a_status_from_before_the_reboot(site, has_reported):
+    host = site.hosts["w1"]
+    first_boot = host.boot
+    updates(site, w1="reboot a").fails["let pods start on w1"] = "the kubelet of w1 is not Ready"
+    site.run(Patch(("w1",)))
+    assert ignored_boots(site) == {first_boot}
+    site.fails.clear()
+    site.scripts.clear()
+    if has_reported:
+        site.nodes["w1"]["status"]["nodeInfo"]["bootID"] = host.boot
+    assert site.run(Patch(("w1",))).exit_code is ExitCode.DONE
+    assert ignored_boots(site) == (set() if has_reported else {first_boot})
+
+
+def ignored_boots(world):
+    return set(re.findall(r'"\$state" != True(\S+)', "".join(world.scripts)))
 
 
 def test_a_node_that_is_only_out_of_haproxy_is_finished_before_another_leaves(site):

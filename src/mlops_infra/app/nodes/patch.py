@@ -266,7 +266,7 @@ class _Patching:
             if host.name not in due:
                 rollout.check_health(host)
             if host.name in self.returning and host.name not in due:
-                self._return(rollout.look([host]), {host.name: state})
+                self._resume_return(host, state.boot)
         if due:
             leaving = rollout.ask([host for host in hosts if host.name in due])
             self._reboot(leaving, due)
@@ -296,7 +296,7 @@ class _Patching:
             for name in back:
                 self.rebooting.pop(name, None)
             if back:
-                self._return(leaving, back)
+                self._return(leaving, {name: old[name].boot for name in back})
             if not (away := [host for host in away if host.name not in back]):
                 return
         self.rebooting.pop(away[0].name, None)  # The error says more about it.
@@ -307,11 +307,20 @@ class _Patching:
             remedy="Start it, then run the same command again: it returns the node to service.",
         )
 
-    def _return(self, leaving: Leaving, states: Mapping[str, BootState]) -> None:
+    def _resume_return(self, host: Host, boot: str) -> None:
+        """Returns a host that an earlier run left out of service. `boot`: the ID of its running boot."""
+        leaving = self.rollout.look([host])
+        ended_boot = ""
+        node = leaving.now.nodes.get(host.name)
+        if node and node.info.get("bootID") != boot:
+            ended_boot = node.info.get("bootID", "")
+        self._return(leaving, {host.name: ended_boot})
+
+    def _return(self, leaving: Leaving, ended_boots: Mapping[str, str]) -> None:
         self.rollout.renew_lock()
-        outages = [leaving.outage(host) for host in leaving.hosts if host.name in states]
+        outages = [leaving.outage(host) for host in leaving.hosts if host.name in ended_boots]
         phases = (
-            (kubelet_phase(o.host), *o.back(boot=states[o.host.name].boot))
+            (kubelet_phase(o.host), *o.back(ended_boot=ended_boots[o.host.name]))
             for o in outages
             if o.host in o.cluster.nodes
         )

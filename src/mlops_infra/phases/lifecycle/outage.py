@@ -58,8 +58,8 @@ class Outage:
             steps.append(Step(drain, self.by.name, (), (self._node.drain(),), needs | {step.id for step in steps}))
         return _phases(steps, f"{self.host.name} leaves service", FailurePolicy())
 
-    def back(self, needs: frozenset[StepId] = frozenset(), *, boot: str = "") -> tuple[Phase, ...]:
-        """The node is checked and gets pods and connections again. `boot`: the ID of the boot that it must be in."""
+    def back(self, needs: frozenset[StepId] = frozenset(), *, ended_boot: str = "") -> tuple[Phase, ...]:
+        """The node is checked and gets pods and connections again. `ended_boot`: the ID of its previous boot."""
         _, _, uncordon, rejoin = self._names
         own = self.host.own_api_server if self.host in self.cluster.hosts.masters else ""
         checks: tuple[Phase, ...] = ()
@@ -68,7 +68,7 @@ class Outage:
             needs |= ids_of(checks)
         steps = []
         if self.host in self.cluster.nodes and self.reason is not Reason.RESTART:
-            steps.append(Step(uncordon, self.by.name, (), (self._node.give_back(own, boot),), needs))
+            steps.append(Step(uncordon, self.by.name, (), (self._node.give_back(own, ended_boot),), needs))
         before = needs | {step.id for step in steps}
         for step in self._on_balancers(rejoin, is_used=True):
             # Also after a failure, unless it stays in maintenance: HAProxy's health checks decide about connections.
