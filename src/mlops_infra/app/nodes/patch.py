@@ -254,10 +254,10 @@ class _Patching:
 
     def _reboot_where_due(self, hosts: Sequence[Host]) -> None:
         rollout = self.rollout
-        states, due = self._booted(hosts), {}
+        states = self._booted(hosts)
+        due = {}
         for host in hosts:
-            if (state := states.get(host.name)) is None:
-                raise InfraError("it no longer responds after its updates", host=host.name, remedy="mlops-infra doctor")
+            state = _state_of(host, states)
             if state.reasons and (state.risks or not self.reboots):
                 self.kept[host.name] = state.risks or state.reasons
             elif state.reasons:
@@ -266,7 +266,7 @@ class _Patching:
             if host.name not in due:
                 rollout.check_health(host)
             if host.name in self.returning and host.name not in due:
-                self._resume_return(host, state.boot)
+                self._resume_return(host)
         if due:
             leaving = rollout.ask([host for host in hosts if host.name in due])
             self._reboot(leaving, due)
@@ -307,9 +307,11 @@ class _Patching:
             remedy="Start it, then run the same command again: it returns the node to service.",
         )
 
-    def _resume_return(self, host: Host, boot: str) -> None:
-        """Returns a host that an earlier run left out of service. `boot`: the ID of its running boot."""
+    def _resume_return(self, host: Host) -> None:
+        """Returns a host that an earlier run left out of service."""
         leaving = self.rollout.look([host])
+        # The host is read after its Node, so that another ID in the Node can only be that of an earlier boot.
+        boot = _state_of(host, self._booted([host])).boot
         ended_boot = ""
         node = leaving.now.nodes.get(host.name)
         if node and node.info.get("bootID") != boot:
@@ -357,6 +359,12 @@ def _chosen(cluster: Cluster, names: Iterable[str], now: Situation) -> tuple[Hos
 
 def _changed(plan: Plan, reboots: Iterable[str]) -> set[str]:
     return {*(step.id.host for step in plan.steps), *reboots}
+
+
+def _state_of(host: Host, states: Mapping[str, BootState]) -> BootState:
+    if host.name not in states:
+        raise InfraError("it no longer responds after its updates", host=host.name, remedy="mlops-infra doctor")
+    return states[host.name]
 
 
 def _reboots_in(runs: Iterable[RunResult]) -> dict[str, bool]:
