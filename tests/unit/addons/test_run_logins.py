@@ -100,7 +100,8 @@ def test_a_login_lasts_while_its_person_is_an_operator_of_its_team(cluster, othe
 
 def test_an_update_waits_until_the_service_leads_to_mlflow(cluster, monkeypatch):
     refused = RequestError(logins.MLFLOW, 0, "Connection refused")
-    monkeypatch.setattr(logins, "mlflow_users", Mock(side_effect=[refused, refused, {}]))
+    starting = RequestError(logins.MLFLOW, 503, "Service Unavailable")
+    monkeypatch.setattr(logins, "mlflow_users", Mock(side_effect=[refused, starting, {}]))
     logins.update(cluster, SETTINGS)
     assert cluster.users == {ADA.user}
 

@@ -273,7 +273,7 @@ def wait_for_mlflow_users() -> dict[str, set[int]]:
         try:
             return mlflow_users()
         except RequestError as error:
-            if error.status or time.monotonic() >= end:
+            if error.is_refusal or time.monotonic() >= end:
                 raise
         time.sleep(1)
 
