@@ -3,7 +3,7 @@
 A line that begins with `$ ` is a command, which continues in the next line after a backslash. The lines up to the next
 command are its output: standard output and standard error together. `…` in it stands for any text in a line and, alone
 in a line, for any number of lines. The number of spaces between words does not count. A page may leave out the progress
-messages of `mlops`, which depend on timing, but not its warnings.
+messages of `mlops`, which depend on timing, but not those that warn, or say that something has failed or is lost.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ __all__ = ["Example", "examples_of", "masked", "matches", "outputs_of"]
 
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "--- end of example ---"
-_PROGRESS = re.compile(r"mlops: (?!warning|error)")
+_PROGRESS = re.compile(r"mlops: (?!warning|error|.*(cannot|not kept|missing|failed))")
 _VARYING = {
     "SNAPSHOT": r"\b\d{8}-\d{6}(?=  )",
     "POD": r"(?<===> serve-)\S+",

@@ -96,6 +96,7 @@ def test_examples_are_commands_with_their_output(tmp_path: Path) -> None:
         ("mlops: b\n1", "mlops: a\nmlops: b\nmlops: c\n1\nmlops: d", True),
         ("mlops: b\n1", "mlops: a\n1", False),
         ("1", "mlops: warning: a\n1", False),
+        ("1", "1\nmlops: a.pt cannot be saved", False),
         ("1 (x)", "1 (x)", True),
     ],
 )
