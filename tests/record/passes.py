@@ -28,7 +28,8 @@ def note_pass(root, file, name, passed, run):
     """Adds a test to `run`, which has the date, the commit, the CPU and the versions that ran."""
     passes = _without_test(read_passes(root), file, name)
     runs = [other for other in passes.get(file, []) if other["tests"]]
-    if not runs or runs[-1]["date"] != run["date"]:
+    # On a fast machine two runs can start in the same second.
+    if not runs or runs[-1]["date"] != run["date"] or runs[-1]["commit"] != run["commit"]:
         runs.append({**run, "tests": {}})
     runs[-1]["versions"] = sorted({*runs[-1]["versions"], *run["versions"]})
     runs[-1]["tests"][name] = passed
