@@ -20,7 +20,18 @@ from instances import free_instance, ssh_to
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.releases.upgrade_path import upgrade_path
 
-__all__ = ["HOSTS", "INSTANCE", "STOPS", "UPGRADES", "WEBSITE", "PlatformLab", "verbose_sshd", "wait_for", "website"]
+__all__ = [
+    "HOSTS",
+    "INSTANCE",
+    "STOPS",
+    "UPGRADES",
+    "WEBSITE",
+    "PlatformLab",
+    "assert_exchanges",
+    "verbose_sshd",
+    "wait_for",
+    "website",
+]
 
 HOSTS = ("lb-1", "master-1", "master-2", "master-3", "worker-1", "worker-2", "worker-3")
 
@@ -42,6 +53,21 @@ def wait_for(what: Callable[[], bool], timeout: float = 120, every: float = 0.5)
     while not what():
         assert time.monotonic() < end, f"not within {timeout} s: {what}"
         time.sleep(every)
+
+
+def assert_exchanges(run_and_count, expected):
+    """Asserts how many SSH exchanges a command needs when no read fails. It runs the command up to ten times.
+
+    A command repeats a failed read, and reads do fail on a healthy platform: each API server refuses its first list of
+    a custom type, and a read can time out while pods start. An exchange that the command always needs is in every run.
+    """
+    counts = []
+    for _ in range(10):
+        counts.append(run_and_count())
+        if counts[-1] == expected:
+            return
+        time.sleep(5)
+    raise AssertionError(f"no run needed {expected} exchanges: {counts}")
 
 
 @dataclass(frozen=True)

@@ -15,12 +15,12 @@ from typing import Any
 
 import pytest
 from fault_record import FaultRecord
-from platform_lab import PlatformLab, wait_for
+from platform_lab import PlatformLab, assert_exchanges, wait_for
 
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(1500),
-    pytest.mark.covers("doctor", "app/doctor"),
+    pytest.mark.covers("doctor", "app/doctor", "addons/*/checks.py"),
     pytest.mark.independent,
 ]
 
@@ -279,11 +279,16 @@ def by_name(name: str) -> Fault:
 
 def test_a_healthy_platform_has_no_finding_and_one_channel_per_host(platform: PlatformLab) -> None:
     wait_for(lambda: is_healthy(platform), timeout=240, every=3)
-    code, answer = examined(platform)
-    assert code == 0
-    assert answer["findings"] == []
-    assert (answer["hosts"], answer["channels"]) == (7, 7)
-    assert {a["check"] for a in answer["advice"]} >= {"version.eol", "lb.single"}
+
+    def count_exchanges_of_doctor():
+        code, answer = examined(platform)
+        assert code == 0
+        assert answer["findings"] == []
+        assert answer["hosts"] == 7
+        assert {a["check"] for a in answer["advice"]} >= {"version.eol", "lb.single"}
+        return answer["channels"]
+
+    assert_exchanges(count_exchanges_of_doctor, 7)
 
 
 QUICK = ("containerd stopped", "HAProxy stopped", "a wrong sysctl")

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from platform_lab import HOSTS, PlatformLab, verbose_sshd, wait_for
+from platform_lab import HOSTS, PlatformLab, assert_exchanges, verbose_sshd, wait_for
 from smoke_checks import LATE, left, results, smoke
 
 # The first test waits for the build of the mirror, which takes 16 to 32 minutes.
@@ -162,17 +162,14 @@ class TestFromBareHosts:
 
 class TestNothingToDo:
     def test_the_second_up_is_one_exchange_a_host_and_changes_nothing(self, lab: PlatformLab) -> None:
-        # While the new pods start, a read of the API can fail. `up` repeats it, with one more exchange on each master.
-        for _ in range(4):
+        def count_exchanges_of_up():
             before = {host: lab.sessions(host) for host in HOSTS}
             answer = lab.up()
-            opened = {host: lab.sessions(host) - before[host] - 1 for host in HOSTS}
             assert answer["plan"]["empty"] is True
             assert not [r for r in answer["results"] if r["changed"]]
-            if opened != {host: 2 if host.startswith("master") else 1 for host in HOSTS}:
-                break
-            time.sleep(10)
-        assert opened == dict.fromkeys(HOSTS, 1)
+            return {host: lab.sessions(host) - before[host] - 1 for host in HOSTS}
+
+        assert_exchanges(count_exchanges_of_up, dict.fromkeys(HOSTS, 1))
 
     def test_plan_agrees(self, lab: PlatformLab) -> None:
         assert lab.json("plan")["empty"] is True
