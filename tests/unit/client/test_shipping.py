@@ -67,8 +67,9 @@ def test_relative_imports_are_followed_and_packages_are_sent_empty(tmp_path, mon
 
 
 def test_the_programs_of_a_run_fit_into_a_config_map():
+    """Kubernetes refuses more than 1 MiB, which would stop every `mlops run`. This fails while a tenth is left."""
     files = objects.programs()["data"]
-    assert sum(len(f"{key}{text}".encode()) for key, text in files.items()) < 2**20
+    assert len(json.dumps(objects.programs())) < 0.9 * 2**20
     assert [key for key in files if not re.fullmatch(r"[-._a-zA-Z0-9]{1,253}", key)] == []
 
 
