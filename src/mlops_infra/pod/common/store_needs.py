@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
@@ -125,7 +124,7 @@ def _needs_of(query: Query, item: Json) -> Iterator[Need]:
     namespace = item["metadata"]["namespace"]
     if query.kind == "configmaps":
         for note in read_notes(lambda *_: item):
-            if not note.has_expired(time.time()):
+            if not note.is_lost:
                 recipe = f"{note.origin.artifacts}/{RECIPE}"
                 yield Need("run", namespace, note.origin.id, (note.origin.run,), (recipe,), lacks_room=note.lacks_room)
         return
