@@ -11,6 +11,7 @@ import typer
 from mlops_infra.cli.main import COMMANDS, PROGRAM, command_tree, load
 from mlops_infra.cli.options import common_parameters
 from mlops_infra.client.cli.commands import command_line
+from mlops_infra.client.cli.repeats import AMOUNTS
 
 __all__ = ["reference"]
 
@@ -23,7 +24,8 @@ _HEAD = f"""# Commands
 ## Options that every command takes
 
 Before or after the command's name. The command line overrides the environment. `--limit` is for the commands whose
-`--help` lists it.
+`--help` lists it. An option that takes one value is refused with exit code 64 if it is given twice with
+different values.
 """
 
 
@@ -39,7 +41,12 @@ def reference() -> str:
 def client_reference() -> str:
     """The page of `mlops`."""
     head = "# The command mlops\n\n<!-- Written by `make docs` from the commands themselves; edit those. -->\n\n"
-    head += "Every command has [`--json`](json.md#mlops).\n"
+    head += "Every command has [`--json`](json.md#mlops).\n\n"
+    head += (
+        "An option that takes one value is refused with exit code 64 if it is given twice with different values.\n"
+        "So is a variable that `--env` and `--secret` set twice. To let an alias or a script have defaults, the last\n"
+        f"value counts for {', '.join(f'`{name}`' for name in AMOUNTS)}.\n"
+    )
     return "\n".join([head, *_command(command_line(), "mlops", None)]).rstrip() + "\n"
 
 

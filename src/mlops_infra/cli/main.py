@@ -18,6 +18,7 @@ from typer.core import TyperGroup
 from mlops_infra import __version__
 from mlops_infra.cache import keeping_compiled_code
 from mlops_infra.cli.options import Options, adopt, common_parameters
+from mlops_infra.client.cli.repeats import refuse_repeats
 from mlops_infra.errors import Declined, ExitCode, InfraError, UsageError
 
 if TYPE_CHECKING:
@@ -218,6 +219,7 @@ def command_tree() -> Any:
     """The root command with the common options; commands below it load when called."""
     root = typer.main.get_command(app)
     root.params += common_parameters()
+    refuse_repeats(root)
     return root
 
 

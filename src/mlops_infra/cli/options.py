@@ -11,7 +11,7 @@ A command module writes:
         options = options_of(ctx)
 
 and declares none of them itself: `adopt` adds them to each command when it is loaded. The command line
-wins over the environment; of two values on the command line the later wins, `--limit` and `-v` add up.
+wins over the environment; two different values on the command line are refused, but `--limit` and `-v` add up.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from typing import Any
 
 import typer
 from typer.core import TyperCommand, TyperGroup
+
+from mlops_infra.client.cli.repeats import refuse_repeats
 
 __all__ = ["DEFAULT_CONFIG", "AllHosts", "Options", "adopt", "common_parameters", "options_of"]
 
@@ -130,6 +132,7 @@ def adopt(command: Any, before: Callable[[Options], None] | None = None, *, has_
     `has_hosts` the help leaves out the options about hosts, which have no effect there.
     """
     command.rich_markup_mode = None
+    refuse_repeats(command)
     command.params = [p for p in command.params if p.name not in ("install_completion", "show_completion")]
     taken = {name for p in command.params for name in (*p.opts, *p.secondary_opts)}
     for parameter in common_parameters():

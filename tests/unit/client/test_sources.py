@@ -164,6 +164,13 @@ def test_an_environment_of_pixi_has_its_extras_and_its_part_of_the_lock():
         source_of(files, ["pixi:cuda"])
 
 
+def test_a_second_file_of_conda_is_not_dropped():
+    files = {"a-env.yml": "dependencies: [a]", "b-env.yml": "dependencies: [b]"}
+    assert source_of(files, ["b-env.yml", "./b-env.yml"]).needs.conda == ["b"]
+    with pytest.raises(UsageError, match=r"both a-env\.yml and b-env\.yml"):
+        source_of(files, list(files))
+
+
 @pytest.mark.parametrize(
     ("given", "line"),
     [

@@ -19,6 +19,7 @@ from mlops_infra.client.cli import (
     serve_commands,
     start_commands,
 )
+from mlops_infra.client.cli.repeats import refuse_repeats
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.errors import InfraError
 
@@ -47,6 +48,7 @@ def command_line() -> Any:
     """Returns the group of all commands. Typer's help would show each argument's type, such as `<list[str]>`."""
     group: Any = typer.main.get_command(app)
     for command in group.commands.values():
+        refuse_repeats(command)
         for parameter in command.params:
             if parameter.param_type_name == "argument":
                 parameter.display_type_rich = lambda **_: ""

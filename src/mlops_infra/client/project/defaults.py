@@ -69,7 +69,7 @@ def merged_with(options: Options, defaults: Options, fields: Iterable[str]) -> t
     for name in fields:
         default, given = getattr(defaults, name), getattr(options, name)
         if name == "env":
-            merged[name] = {**default, **given}
+            merged[name] = {key: value for key, value in default.items() if key not in options.secrets} | dict(given)
         elif name == "data":
             folders = {text.rpartition(":")[2] for text in given}
             merged[name] = [*(text for text in default if text.rpartition(":")[2] not in folders), *given]

@@ -91,7 +91,12 @@ def _is_for_pip(tree: Tree, file: PurePosixPath) -> bool:
 
 
 def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: Sequence[PurePosixPath]) -> Source:
-    of_conda = [file for file in files if not _is_for_pip(tree, file)]
+    of_conda = [file for file in dict.fromkeys(files) if not _is_for_pip(tree, file)]
+    if len(of_conda) > 1:
+        raise UsageError(
+            f"--with names both {of_conda[0]} and {of_conda[1]}, but only one file of conda or pixi can be installed",
+            remedy="Name one, also counting `with` in [tool.mlops]. Add other packages with --with conda:PACKAGE.",
+        )
     if environments := [given.removeprefix(PIXI) for given in more if given.startswith(PIXI)]:
         manifest = of_conda[0] if of_conda else pixi_manifest(tree)
         if manifest is None or manifest.suffix != ".toml":
