@@ -38,7 +38,7 @@ from ruamel.yaml import YAML
 from workbench_site import Member, serves_wine
 
 from console_blocks import examples_of, masked, matches, outputs_of
-from mlops_infra.addons.ml.programs.keeper.garage import FLOOR, MARGIN, RESERVE
+from mlops_infra.pod.common.reserves import Reserves, Threshold
 
 pytestmark = [
     pytest.mark.lab,
@@ -146,7 +146,8 @@ def test_uploads_stop_at_the_limit_and_before_a_disk_is_full(lab, ada, tmp_path)
     free, size = map(int, lab.on("worker-1", "df -B1 --output=avail,size /var/lib | tail -n 1").split())
     try:
         # Well between the two limits, because the node frees and takes some space by itself.
-        left = int(size * (RESERVE + FLOOR) / 2) + MARGIN
+        reserves = Reserves(size, Threshold())
+        left = (reserves.uploads + reserves.writes) // 2
         lab.on("worker-1", f"fallocate -l {free - left} /var/lib/filler")
         wait_for(lambda: keeper(lab, quota) < used + 2**20, 60, 3)
         assert "Bucket size quota is reached" in refusal()

@@ -35,6 +35,7 @@ from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
+from mlops_infra.pod.common.reserves import Reserves
 from mlops_infra.pod.common.s3 import Bucket
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots.generations import list_name
@@ -139,8 +140,8 @@ def empty(tmp_path, monkeypatch):
     monkeypatch.setenv("GARAGE_ADMIN_TOKEN", "token")
     monkeypatch.setenv("S3_KEYS", json.dumps(list(KEYS.values())))
     # The disk of this machine may be nearly full.
-    for name in ("RESERVE", "FLOOR", "EVICTS", "GIVEN_UP", "MARGIN"):
-        monkeypatch.setattr(garage, name, 0)
+    for name in ("eviction", "writes", "uploads"):
+        monkeypatch.setattr(Reserves, name, 0)
     made = Store(tmp_path)
     yield made
     for number in list(made.processes):
@@ -252,11 +253,11 @@ def test_all_buckets_together_stay_within_the_limit_and_a_full_disk_stops_writes
     with pytest.raises(ClientError, match="quota is reached"):
         ada.put_object(Bucket="datasets", Key="large", Body=megabyte * 2)
     ada.put_object(Bucket="datasets", Key="small", Body=megabyte[:1000])
-    monkeypatch.setattr(garage, "FLOOR", 1)
+    monkeypatch.setattr(Reserves, "writes", 2**60)
     until(lambda: store.watch() or rights(ada) == ["", "", "r"])
     logins.update(store, store.settings)
     assert may(ada, "datasets") == "r" and may(store.client(KEYS["platform"]), "datasets") == "rw"
-    monkeypatch.setattr(garage, "FLOOR", 0)
+    monkeypatch.setattr(Reserves, "writes", 0)
     until(lambda: store.watch() or rights(ada) == ["", "", "rw"])
 
 

@@ -7,7 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from mlflow_programs import MemoryS3
-from mlops_infra.addons.ml.programs.keeper.room_report import bucket_caps, report_of
+from mlops_infra.addons.ml.programs.keeper.room_report import bucket_caps, disk_report, report_of
 from mlops_infra.addons.ml.programs.server import room, sizes
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.addons.ml.programs.server.sizes import UnknownError
@@ -143,3 +143,20 @@ def test_the_keeper_reports_what_garage_allows_and_leaves_a_bucket_the_rest_of_t
     assert report_of(settings, buckets, [], {"vision": 1000}) == {"room": 9700, "teams": {"vision": TEAM}}
     for artifacts, cap in (({"vision": 300}, 700), ({"vision": 3000}, 0), ({}, 1000), (None, 400)):
         assert bucket_caps({"vision": 1000}, buckets, artifacts) == {"vision": cap}
+
+
+@pytest.mark.parametrize(
+    ("limit", "objects", "free", "disk", "helps"),
+    [(10, 10, 500, "", True), (100, 1, 70, "gpu-1.lan", False), (5000, 3000, 80, "gpu-1.lan", True)],
+)
+def test_a_refusal_names_the_full_disk_and_says_whether_deleting_helps(server, limit, objects, free, disk, helps):
+    """The sizes are GiB."""
+    partition = {"available": free << 30, "total": 4000 << 30}
+    members = [{"isUp": True, "role": {"zone": "garage-0"}, "dataPartition": partition}]
+    pods = [{"metadata": {"name": "garage-0"}, "spec": {"nodeName": "gpu-1.lan"}}]
+    buckets = {"mlflow": {"bytes": objects << 30, "unfinishedMultipartUploadBytes": 0}}
+    server.room.take_report({"room": 0, "teams": {}} | disk_report(limit << 30, buckets, members, pods))
+    assert server.room.left_for("default") == StoreRoom(None, 0, disk, helps)
+    said = server.room.why_full()
+    assert StoreRoom.of_refusal(said) == StoreRoom(disk=disk, deleting_helps=helps)
+    assert "store is full" in said and ("disk is full" in said) == bool(disk)

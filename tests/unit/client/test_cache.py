@@ -336,8 +336,8 @@ def test_pruning_starts_before_the_object_store_stops(total):
     for free in range(0, total, total // 500):
         members = [{"isUp": True, "dataPartition": {"available": free, "total": total}}]
         disk = Disk(free, total)
-        assert disk.room == garage.disk_room(members, garage.RESERVE)
-        assert disk.needs_pruning or disk.room > total / 100
+        assert disk.room == garage.disk_room(members[0])
+        assert disk.needs_pruning or disk.room > min(total / 100, 4 * GIB)
 
 
 def test_caches_are_measured_every_few_minutes_while_the_disk_has_room(node):

@@ -33,10 +33,10 @@ def measured(percent, inodes=900):
     return with_volumes(CommandFact(0, f"disk-path /data/volumes\ndisk-device 2\ndisk-space {space}\n"))
 
 
-def test_the_disk_of_the_object_store_needs_a_fifth():
-    assert "/data: 17% of space free" in verdict("host.disk", measured(17)).brief
-    assert "the object store refuses uploads" in verdict("host.disk", measured(17)).brief
-    assert verdict("host.disk", measured(30)) == OK
+def test_the_disk_of_the_object_store_needs_its_reserve():
+    assert "/data: 8% of space free" in verdict("host.disk", measured(8)).brief
+    assert "the object store refuses uploads" in verdict("host.disk", measured(8)).brief
+    assert verdict("host.disk", measured(16)) == OK
 
 
 def test_its_inodes_count():

@@ -88,11 +88,9 @@ def test_the_platforms_of_the_lab_fit_its_hosts(name):
     assert judged(cluster, phases_of(cluster), machine(cpus=2, gib=24)) == []
 
 
-def disk(free, total, *, are_volumes_with_kubelet=True):
+def disk(free, total):
     volumes = FileSystem("/dev/sdb", "/data", total * GIB, free * GIB)
-    disks = {"/var/lib/mlops-infra/volumes": volumes}
-    if are_volumes_with_kubelet:
-        disks["/var/lib/kubelet"] = volumes
+    disks = {"/var/lib/mlops-infra/volumes": volumes, "/var/lib/kubelet": volumes}
     return {SERVER["name"]: HostReport(prepared=False, kubeadm=False, disks=disks)}
 
 
@@ -108,10 +106,10 @@ def test_the_size_that_is_suggested_for_the_store_fits():
         assert bool(list(disk_findings(cluster, Facts(), disk(180, 200)))) is is_too_large
 
 
-@pytest.mark.parametrize(("is_shared", "warns"), [(True, True), (False, False)])
-def test_the_kubelets_reserve_counts_only_on_its_own_disk(is_shared, warns):
-    cluster = one_server(kubelet={"config": {"evictionHard": {"nodefs.available": "60%"}}})
-    assert bool(list(disk_findings(cluster, Facts(), disk(500, 500, are_volumes_with_kubelet=is_shared)))) is warns
+@pytest.mark.parametrize(("threshold", "warns"), [("60%", True), ("10%", False)])
+def test_the_store_stays_above_a_threshold_that_the_administrator_has_chosen(threshold, warns):
+    cluster = one_server(kubelet={"config": {"evictionHard": {"nodefs.available": threshold}}})
+    assert bool(list(disk_findings(cluster, Facts(), disk(500, 500)))) is warns
 
 
 def test_what_running_stores_have_written_is_not_counted_twice():

@@ -35,10 +35,10 @@ def judged(root, apart=None, *, spare=(), kubeadm=False, **settings):
     ("root", "apart", "said"),
     [
         (disk("/", 2, 100), {IMAGES: disk("/data", 900, 1000)}, "2.0 GiB free on /,"),
-        (ROOMY, {IMAGES: disk("/data", 5, 1000)}, "less than 150.0 GiB the kubelet may evict"),
-        (ROOMY, {"/var/lib/kubelet": disk("/data", 90, 1000)}, "less than 100.0 GiB the kubelet may evict"),
-        (ROOMY, {VOLUMES: disk("/data", 170, 1000)}, "less than 202.0 GiB the object store refuses"),
-        (ROOMY, {CACHE: disk("/data", 170, 1000)}, "runs that write much are stopped"),
+        (ROOMY, {IMAGES: disk("/data", 5, 1000)}, "less than 60.0 GiB the kubelet may evict"),
+        (ROOMY, {"/var/lib/kubelet": disk("/data", 35, 1000)}, "less than 40.0 GiB the kubelet may evict"),
+        (ROOMY, {VOLUMES: disk("/data", 70, 1000)}, "less than 82.0 GiB the object store refuses"),
+        (ROOMY, {CACHE: disk("/data", 70, 1000)}, "runs that write much are stopped"),
         (ROOMY, {"/var/lib/etcd": disk("/etcd", 0.2, 10)}, "free on /etcd"),
         (ROOMY, {IMAGES: None}, "could not be measured"),
     ],
@@ -67,6 +67,8 @@ def test_sizes_add_up_and_reserves_do_not():
 )
 def test_the_thresholds_are_those_of_cluster_yaml(kubelet):
     (found,) = judged(ROOMY, kubelet=kubelet)
+    assert "less than 103.0 GiB the node takes no new runs" in found.brief
+    (found,) = judged(ROOMY, kubelet=kubelet, ml={}, workbench={})
     assert "less than 95.0 GiB the kubelet" in found.brief
 
 

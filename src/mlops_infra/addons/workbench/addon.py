@@ -19,6 +19,7 @@ from mlops_infra.addons.workbench.report import REPORT, Report
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.eviction import reserve_variables
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.model.sections.hosts import Host
@@ -86,6 +87,7 @@ def _variables(cluster: Cluster) -> dict[str, str]:
     """What all pods of `mlops` get."""
     own, mlflow, s3 = cluster.workbench, f"mlflow.{NAMESPACE}", f"s3.{NAMESPACE}"
     found = {"MLFLOW_TRACKING_URI": TRACKING_URI, "MLFLOW_HTTP_REQUEST_TIMEOUT": "3600"}
+    found |= reserve_variables(cluster)
     if cluster.ml.has_object_store:
         found |= {"AWS_ENDPOINT_URL": f"http://{s3}:{S3_PORT}", "AWS_DEFAULT_REGION": REGION}
     if index := own.package_index:

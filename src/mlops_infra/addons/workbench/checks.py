@@ -19,7 +19,7 @@ from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.waiting_files import NOTES, SAVE_THEM, noted
-from mlops_infra.pod.common.text import some_of, time_text
+from mlops_infra.pod.common.text import some_of
 
 __all__ = ["CHECKS"]
 
@@ -99,7 +99,7 @@ def _notes_api(cluster: Cluster) -> frozenset[Probe[Any]]:
 @Check.named("workbench.unsaved", Severity.WARNING, scope="cluster", api=_notes_api, depends_on=("api.lb",))
 def _unsaved(view: View, _: str) -> Verdict:
     """Are the files of all runs saved, or being saved? What does not fit into the team's storage or the object store
-    waits on its node for some days, and is then deleted."""
+    waits on its node."""
     if not ADDON.is_installed(view.cluster):
         return OK
     now = view.now.timestamp()
@@ -110,7 +110,7 @@ def _unsaved(view: View, _: str) -> Verdict:
         return OK
     return Finding(
         f"files of runs wait on their nodes: {some_of((str(files) for files, _ in stuck), 3)}",
-        "\n".join(f"{files}, until {time_text(note.until)}" if note.until else str(files) for files, note in stuck),
+        "\n".join(str(files) for files, _ in stuck),
         f"the node keeper has not been able to store them. {SAVE_THEM}",
         "mlops-infra ml status",
     )

@@ -10,6 +10,7 @@ from mlops_infra.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.addons.workbench.host import REPORTS
 from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.eviction import reserve_variables
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
@@ -61,6 +62,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         "workbench/node-keeper", cluster,
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,
         rules=[UNSAVED_RULE, _LOST_PODS_RULE], nodes=_nodes_with_caches(cluster),
+        variables=reserve_variables(cluster),
         command=shipping.command(_PROGRAM), programs=programs.volume("node-keeper"), programs_folder=shipping.FOLDER,
     )  # fmt: skip
 

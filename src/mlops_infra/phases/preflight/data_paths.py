@@ -7,15 +7,14 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.eviction import IMAGE_DISK, POD_DISK, disk_threshold, reserves_of
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.addon.team_volumes import CACHE
 from mlops_infra.phases.backup import DIRECTORY as BACKUPS
-from mlops_infra.phases.preflight.demand import disk_reserve
 from mlops_infra.phases.preflight.file_systems import FileSystem
 from mlops_infra.phases.preflight.used_hosts import containerd_root
-from mlops_infra.pod.node_cache.pruning import Disk
 
 __all__ = ["SYSTEM", "DataDisk", "DataPath", "Reserve", "data_disks", "data_paths", "object_store_hosts"]
 
@@ -96,28 +95,30 @@ def object_store_hosts(cluster: Cluster) -> list[Host]:
 def _of_node(cluster: Cluster) -> Iterator[DataPath]:
     def of_kubelet(signal: str) -> Reserve:
         return Reserve(
-            f"the kubelet's `{signal}`", "the kubelet may evict pods", partial(disk_reserve, cluster, signal)
+            f"the kubelet's `{signal}`", "the kubelet may evict pods", partial(disk_threshold, cluster, signal)
         )
 
     setting = "containerd.config: {root: %s/containerd}"
-    yield DataPath(containerd_root(cluster), {"images": 3 * _GIB}, of_kubelet("imagefs.available"), setting)
+    yield DataPath(containerd_root(cluster), {"images": 3 * _GIB}, of_kubelet(IMAGE_DISK), setting)
     root = cluster.kubelet.extra_args.get("root-dir", "/var/lib/kubelet")
-    yield DataPath(root, {"the files of pods": _GIB // 2}, of_kubelet("nodefs.available"))
+    yield DataPath(root, {"the files of pods": _GIB // 2}, of_kubelet(POD_DISK))
     logs = str(cluster.kubelet.config.get("podLogsDir") or "/var/log/pods")
     yield DataPath(logs, {"the logs of pods": _GIB // 2})
 
 
 def _of_pods(cluster: Cluster, host: Host) -> Iterator[DataPath]:
+    def for_uploads(size: int) -> int:
+        return reserves_of(cluster, size).uploads
+
+    def for_runs(size: int) -> int:
+        return reserves_of(cluster, size).runs
+
     if cluster.storage.is_ours:
         sizes = {what: size_of(size) for one in host_needs(cluster, host) for what, size in one.disk.items() if size}
         reserve = None
         if cluster.ml.has_object_store and host in object_store_hosts(cluster):
-            reserve = Reserve("the object store's reserve", "the object store refuses uploads here", _store_reserve)
+            reserve = Reserve("the object store's reserve", "the object store refuses uploads here", for_uploads)
         yield DataPath(cluster.storage.path, sizes, reserve, "storage.path: %s/volumes")
     if cluster.workbench.enabled:
-        effect = "caches are emptied, and runs that write much are stopped"
-        yield DataPath(CACHE, reserve=Reserve("the reserve of runs", effect, _store_reserve))
-
-
-def _store_reserve(size: int) -> int:
-    return -Disk(0, size).room
+        effect = "the node takes no new runs, and runs that write much are stopped"
+        yield DataPath(CACHE, reserve=Reserve("the reserve of runs", effect, for_runs))

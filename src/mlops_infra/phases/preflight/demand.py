@@ -11,13 +11,13 @@ from mlops_infra.core import Phase, SystemFact
 from mlops_infra.kube.fit import Amounts, matches, requests_of
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
-from mlops_infra.model.checks.kubelet import DEFAULT_EVICTION
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.eviction import hard_threshold
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, Host
 from mlops_infra.phases.nodes import EXCLUDED
 from mlops_infra.resources import ApiObjects
 
-__all__ = ["Demand", "allocatable", "disk_reserve", "eviction_reserve", "platform_demands"]
+__all__ = ["Demand", "allocatable", "platform_demands"]
 
 _MIB = 2**20
 _CONTROL_PLANE = {"cpu": Decimal("0.65"), "memory": Decimal(100 * _MIB)}
@@ -54,39 +54,12 @@ def platform_demands(cluster: Cluster, phases: Iterable[Phase]) -> list[Demand]:
 def allocatable(cluster: Cluster, system: SystemFact) -> Amounts:
     """Returns the CPUs and the bytes of memory that the kubelet of this machine offers to pods."""
     room = {"cpu": Decimal(system.cpus), "memory": Decimal(system.memory)}
-    room["memory"] -= eviction_reserve(cluster, "memory.available", system.memory)
+    room["memory"] -= hard_threshold(cluster, "memory.available", system.memory)
     for key in ("systemReserved", "kubeReserved"):
         reserved = cluster.kubelet.config.get(key)
         if isinstance(reserved, Mapping):
             room = {name: amount - quantity(reserved.get(name, 0)) for name, amount in room.items()}
     return {name: max(amount, Decimal(0)) for name, amount in room.items()}
-
-
-def eviction_reserve(cluster: Cluster, signal: str, capacity: int) -> int:
-    """Returns the bytes of a memory or a disk that have to stay free, or the kubelet evicts pods."""
-    thresholds = cluster.kubelet.config.get("evictionHard")
-    if flag := cluster.kubelet.extra_args.get("eviction-hard"):
-        thresholds = dict(one.strip().partition("<")[::2] for one in flag.split(","))
-    if not isinstance(thresholds, Mapping):
-        thresholds = DEFAULT_EVICTION
-    elif cluster.kubelet.config.get("mergeDefaultEvictionSettings"):
-        thresholds = {**DEFAULT_EVICTION, **thresholds}
-    return _threshold(str(thresholds.get(signal, 0)), capacity)
-
-
-def disk_reserve(cluster: Cluster, signal: str, capacity: int) -> int:
-    """Like `eviction_reserve`, but a soft threshold counts too: a disk stays full for longer than its grace period."""
-    soft = cluster.kubelet.config.get("evictionSoft")
-    text = str(soft.get(signal, 0)) if isinstance(soft, Mapping) else "0"
-    return max(eviction_reserve(cluster, signal, capacity), _threshold(text, capacity))
-
-
-def _threshold(text: str, capacity: int) -> int:
-    if text == "100%":  # This switches the threshold off.
-        return 0
-    if text.endswith("%"):
-        return int(capacity * quantity(text.removesuffix("%")) / 100)
-    return int(quantity(text))
 
 
 def _demands_of(manifest: Mapping[str, Any], nodes: list[Node]) -> Iterator[Demand]:

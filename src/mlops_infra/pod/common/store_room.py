@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 from mlops_infra.pod.common.tracking import Tracking
@@ -10,6 +11,7 @@ from mlops_infra.pod.common.web import RequestError
 ROOM_ROUTE = "/api/2.0/mlops/room"
 USAGE_ROUTE = "/api/2.0/mlops/usage"
 REPORT_ROUTE = "/api/2.0/mlops/store-report"
+ASK_FOR_ROOM = "Deleting results will not help: ask your administrator, whom `mlops-infra doctor` shows what fills it."
 
 
 @dataclass(frozen=True)
@@ -18,6 +20,24 @@ class StoreRoom:
 
     in_quota: int | None = None
     in_store: int | None = None
+    disk: str = ""
+    """The node whose disk limits `in_store`. It is empty if `ml.volume` does."""
+    deleting_helps: bool = True
+    """False if other files than the store's objects fill that disk."""
+
+    @property
+    def refusal(self) -> str:
+        """Why the store has refused an upload. Earlier releases look for "store is full" in it."""
+        if not self.disk:
+            return "The object store is full. Its administrator can see why with `mlops-infra ml status`."
+        advice = "`mlops usage` shows what takes the room." if self.deleting_helps else ASK_FOR_ROOM
+        return f"The object store is full, because the disk is full on {self.disk}. {advice}"
+
+    @classmethod
+    def of_refusal(cls, message: str) -> StoreRoom:
+        """Returns what a `refusal` says about the disk."""
+        found = re.search(r"disk is full on (\S+)\. ", message)
+        return cls(disk=found[1] if found else "", deleting_helps=ASK_FOR_ROOM not in message)
 
 
 def store_room(tracking: Tracking) -> StoreRoom:
@@ -28,4 +48,4 @@ def store_room(tracking: Tracking) -> StoreRoom:
         if error.status not in (403, 404):
             raise
         return StoreRoom()
-    return StoreRoom(answer["in_quota"], answer["in_store"])
+    return StoreRoom(answer["in_quota"], answer["in_store"], answer.get("disk", ""), answer.get("deleting_helps", True))

@@ -7,17 +7,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from mlops_infra.pod.common.reserves import Reserves
 from mlops_infra.pod.node_cache.cache_contents import CacheEntry, Contents, Kind
 
-_RESERVE, _MARGIN = 0.2, 2 * 2**30
-"""The part of a disk, and the bytes beyond it, that must be free for the object store to take uploads. These are the
-figures of addons/ml/programs/keeper/garage.py. The kubelet evicts pods only later."""
-_EARLY, _ENOUGH = 0.02, 0.04
-"""The further parts of the disk at which pruning starts and ends, so that the store does not stop meanwhile."""
-_STOPS_RUNS = 0.01
-"""The further part at which a run that fills the disk is stopped, so that its files can stay."""
-_EVICTION = 0.16
-"""The kubelet evicts pods when a little less of a disk is free."""
 _FREE_INODES = 0.1
 """The kubelet evicts pods at half of this."""
 
@@ -37,25 +29,34 @@ class Disk:
         return cls(status.f_bavail * status.f_frsize, status.f_blocks * status.f_frsize, lacks_inodes)
 
     @property
+    def reserves(self) -> Reserves:
+        return Reserves.in_pod(self.total)
+
+    @property
     def room(self) -> int:
         """The bytes that fit before the reserve is touched. Negative if it is."""
-        return int(self.free - self.total * _RESERVE) - _MARGIN
+        return self.free - self.reserves.uploads
 
     @property
     def room_for_runs(self) -> int:
-        return self.room - int(self.total * _STOPS_RUNS)
+        return self.free - self.reserves.runs
 
     @property
     def room_before_eviction(self) -> int:
-        return int(self.free - self.total * _EVICTION)
+        return self.free - self.reserves.eviction - self.reserves.part(0.01)
 
     @property
     def is_below_reserve(self) -> bool:
         return self.room < 0 or self.lacks_inodes
 
     @property
+    def is_short(self) -> bool:
+        """Whether it has no room for runs."""
+        return self.room_for_runs < 0 or self.lacks_inodes
+
+    @property
     def needs_pruning(self) -> bool:
-        return self.room < self.total * _EARLY or self.lacks_inodes
+        return self.free < self.reserves.pruning or self.lacks_inodes
 
 
 def keep_within(limit: int, cache: Contents) -> None:
@@ -75,7 +76,7 @@ def restore_reserve(caches: Sequence[Contents]) -> None:
     if not disk.needs_pruning:
         return
     # Counted, and not asked again: XFS and Btrfs report freed space late.
-    wanted = sum(cache.size for cache in caches) + disk.room - disk.total * _ENOUGH
+    wanted = sum(cache.size for cache in caches) + disk.free - disk.reserves.pruned
     for cache, entry in _oldest_first(caches):
         if sum(cache.size for cache in caches) <= wanted and not Disk.of(cache.root).lacks_inodes:
             return

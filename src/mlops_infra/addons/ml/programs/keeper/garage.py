@@ -16,16 +16,12 @@ from urllib.parse import urlencode
 
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.reserves import Reserves
 from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
 
 RPC_PORT, ADMIN_PORT = 3901, 3903
 PEERS = "mlops-infra/peers"
 """An annotation of the pods: those with different values have different secrets, and cannot talk to each other."""
-RESERVE, FLOOR, EVICTS, GIVEN_UP = 0.20, 0.17, 0.15, 0.10
-"""Free parts of a disk. A kubelet evicts pods below EVICTS. Quotas keep RESERVE free, but Garage checks them only
-after it has stored an upload: below FLOOR the keys stop writing."""
-MARGIN = 2 * 2**30
-"""What can be written before the keeper notices: instances report their disks every ten seconds."""
 TIMEOUTS = {"GetNodeInfo": 4, "GetClusterStatus": 10}
 """Seconds for what an instance answers alone. Other requests can wait 30 s for a silent instance."""
 FETCH_DELAY = 62
@@ -122,8 +118,8 @@ def has_room(garage: Garage, name: str, node: str) -> bool:
     disk = next((found.get("dataPartition") for found in nodes if found["id"] == node), None)
     if disk is None:
         return False
-    # Less than RESERVE, so that the objects of a full store still fit on the disk that they have just left.
-    room = max(disk["available"] - disk["total"] * EVICTS, 0)
+    # Less than the reserve, so that the objects of a full store still fit on the disk that they have just left.
+    room = max(disk["available"] - Reserves.in_pod(disk["total"]).eviction, 0)
     if sum(map(bytes_in, garage.buckets().values())) > room:
         say_once(f"{name} gets no data, because its disk is too small: docs/how-to/object-store.md#choose-the-nodes")
         return False
@@ -155,20 +151,35 @@ def is_moving(garage: Garage) -> bool:
 # --- the limits
 
 
-def disk_room(members: list[Json], part: float) -> int | None:
-    """Returns the bytes that fit until a disk has only this part free, or None if no instance reports its disk.
+def fullest(members: list[Json]) -> Json | None:
+    """Returns the instance whose disk limits the store, or None if no instance reports its disk.
 
     A single disk that something else has filled does not stop the store: the other two still make a quorum.
     """
-    disks = [node["dataPartition"] for node in members if node["isUp"] and node.get("dataPartition")]
-    usable = [disk for disk in disks if disk["available"] >= disk["total"] * GIVEN_UP]
-    counted = usable if len(usable) * 2 > len(members) else disks
-    return min((int(disk["available"] - disk["total"] * part) - MARGIN for disk in counted), default=None)
+    reporting = [node for node in members if node["isUp"] and node.get("dataPartition")]
+    usable = [node for node in reporting if not _is_given_up(node)]
+    counted = usable if len(usable) * 2 > len(members) else reporting
+    return min(counted, key=disk_room, default=None)
+
+
+def disk_room(node: Json) -> int:
+    """Returns the bytes that fit before the reserve of an instance's disk is touched. Negative if it is."""
+    return int(node["dataPartition"]["available"]) - _reserves(node).uploads
 
 
 def is_full(members: list[Json]) -> bool:
-    room = disk_room(members, FLOOR)
-    return room is not None and room < 0
+    """Whether the keys must stop writing. Garage checks a quota only after it has stored the upload."""
+    node = fullest(members)
+    return node is not None and node["dataPartition"]["available"] < _reserves(node).writes
+
+
+def _is_given_up(node: Json) -> bool:
+    reserves = _reserves(node)
+    return bool(node["dataPartition"]["available"] < reserves.eviction - reserves.part(0.05))
+
+
+def _reserves(node: Json) -> Reserves:
+    return Reserves.in_pod(node["dataPartition"]["total"])
 
 
 def bytes_in(bucket: Json) -> int:
@@ -178,8 +189,8 @@ def bytes_in(bucket: Json) -> int:
 def free_room(buckets: dict[str, Json], members: list[Json], limit: int) -> int:
     """Returns the bytes that fit within the limit and the disks' reserve. Beyond one of these it is negative."""
     room = limit - sum(map(bytes_in, buckets.values()))
-    on_disk = disk_room(members, RESERVE)
-    return room if on_disk is None else min(room, on_disk)
+    node = fullest(members)
+    return room if node is None else min(room, disk_room(node))
 
 
 def quotas(buckets: dict[str, Json], members: list[Json], limit: int, caps: dict[str, int]) -> dict[str, int]:

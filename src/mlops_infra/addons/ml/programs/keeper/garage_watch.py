@@ -3,7 +3,15 @@
 import time
 
 from mlops_infra.addons.ml.programs.keeper import logins, room_report
-from mlops_infra.addons.ml.programs.keeper.garage import Garage, arrange, bytes_in, caps_of, is_full, limit_buckets
+from mlops_infra.addons.ml.programs.keeper.garage import (
+    Garage,
+    arrange,
+    bytes_in,
+    caps_of,
+    is_full,
+    limit_buckets,
+    pods_of,
+)
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.web import Json, RequestError
 
@@ -37,7 +45,9 @@ def watch(api: Api, settings: Json, memory: Json) -> None:
         buckets = garage.buckets()
         caps = caps_of(api, settings, store)
         if store == settings["store"] and "mlflow" in settings["logins"] and "mlflow" in buckets:
-            artifacts = room_report.send(room_report.report_of(settings, buckets, members, caps))
+            report = room_report.report_of(settings, buckets, members, caps)
+            report |= room_report.disk_report(settings["limit"], buckets, members, pods_of(api, store))
+            artifacts = room_report.send(report)
             if settings["counts_artifacts"]:
                 caps = room_report.bucket_caps(caps, buckets, artifacts)
         limit_buckets(garage, buckets, members, settings["limit"], caps)

@@ -1,16 +1,20 @@
 """Tells MLflow's server about the room in the object store, and learns from it what the teams' artifacts take.
 
 A report has `room`, the bytes that MLflow can still write, and `teams`. For each team that has `bucket` and `quota` in
-bytes, and `counts_artifacts`.
+bytes, and `counts_artifacts`. If a disk leaves less room than `ml.volume`, it also has `disk` and `deleting_helps`, as
+in `StoreRoom`.
 """
 
 import json
 import os
 
-from mlops_infra.addons.ml.programs.keeper.garage import bytes_in, free_room, quotas, say_once
+from mlops_infra.addons.ml.programs.keeper.garage import bytes_in, disk_room, free_room, fullest, quotas, say_once
 from mlops_infra.addons.ml.programs.keeper.logins import MLFLOW, basic
 from mlops_infra.pod.common.store_room import REPORT_ROUTE
 from mlops_infra.pod.common.web import Json, RequestError, request
+
+_NOTABLE = 0.25
+"""The part of a disk's used space from which the objects are a reason why it is full."""
 
 
 def report_of(settings: Json, buckets: dict[str, Json], members: list[Json], caps: dict[str, int]) -> Json:
@@ -23,6 +27,19 @@ def report_of(settings: Json, buckets: dict[str, Json], members: list[Json], cap
         if name in settings["teams"]
     }
     return {"room": max(room, 0), "teams": teams}
+
+
+def disk_report(limit: int, buckets: dict[str, Json], members: list[Json], pods: list[Json]) -> Json:
+    """Returns the part of a report about the disk that limits the store, if one does."""
+    objects = sum(map(bytes_in, buckets.values()))
+    member = fullest(members)
+    if member is None or disk_room(member) >= limit - objects:
+        return {}
+    nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in pods}
+    instance = member["role"]["zone"]
+    used = member["dataPartition"]["total"] - member["dataPartition"]["available"]
+    deleting_helps = objects > max(-disk_room(member), used * _NOTABLE)
+    return {"disk": nodes.get(instance) or instance, "deleting_helps": deleting_helps}
 
 
 def send(report: Json) -> dict[str, int] | None:

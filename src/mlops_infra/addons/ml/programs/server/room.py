@@ -6,7 +6,7 @@ keeper/room_report.py describes that report. Run as a program, this prints the t
 import json
 import re
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from mlops_infra.addons.ml.programs.server.sizes import Sizes, UnknownError, folder_of, stored_sizes
 from mlops_infra.pod.common.store_room import StoreRoom
@@ -39,7 +39,12 @@ class Room:
         if not self.has_limits:
             return StoreRoom()
         report = self._fresh_report()
-        return StoreRoom(self._in_quota(report, workspace), report["room"])
+        return replace(_in_store(report), in_quota=self._in_quota(report, workspace))
+
+    def why_full(self) -> str:
+        """Says why the store has refused an upload, by the keeper's last report."""
+        report = self.sizes.fact("store")
+        return (_in_store(report) if report else StoreRoom()).refusal
 
     def teams(self) -> dict[str, Json]:
         """Returns what the keeper reports of each team, with the bytes of its `artifacts`. Raises UnknownError."""
@@ -81,6 +86,10 @@ class Room:
         if not team or team["quota"] is None or not team["counts_artifacts"]:
             return None
         return max(int(team["quota"] - team["bucket"]) - self.sizes.by_workspace()[workspace], 0)
+
+
+def _in_store(report: Json) -> StoreRoom:
+    return StoreRoom(None, report["room"], report.get("disk", ""), report.get("deleting_helps", True))
 
 
 def _is_bookkeeping(path: str, size: int) -> bool:

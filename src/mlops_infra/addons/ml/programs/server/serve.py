@@ -52,7 +52,7 @@ def serve(port: str, destination: str) -> None:
     freeing_routes.spare_lent_packs()
     uploads.keep_within(room, destination)
     operators.protect(outputs.show(destination))
-    uploads.explain_refusals()
+    uploads.explain_refusals(room)
     # Whenever MLflow's cache of logins expires, all waiting requests would run scrypt at once, so a busy server would
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
     users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)

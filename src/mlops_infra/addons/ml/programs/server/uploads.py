@@ -67,7 +67,7 @@ def _surround(name: str, context: Callable[[str, dict[str, Any]], AbstractContex
     setattr(S3ArtifactRepository, name, surrounded)
 
 
-def explain_refusals() -> None:
+def explain_refusals(room: Room) -> None:
     """Says that the object store is full. MLflow itself answers with a bare 500, which its clients retry."""
     upload = S3ArtifactRepository._upload_file
 
@@ -77,7 +77,6 @@ def explain_refusals() -> None:
         except Exception as error:
             if not any(text in str(error) for text in FULL):
                 raise
-            message = "The object store is full. Its administrator can see why with `mlops-infra ml status`."
-            raise MlflowException(f"{message} It said: {error}", BAD_REQUEST) from error
+            raise MlflowException(room.why_full(), BAD_REQUEST) from error
 
     S3ArtifactRepository._upload_file = upload_or_explain
