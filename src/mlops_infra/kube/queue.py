@@ -9,14 +9,16 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
-from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, used_on_nodes
+from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, required_affinity, used_on_nodes
+from mlops_infra.kube.full_disks import why_disks_refuse
 from mlops_infra.kube.guarantees import PAUSED_UNTIL
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.pod.common.job import NO_IMAGE, pull_cause
+from mlops_infra.pod.common.short_disk import HAS_ROOM
 
-__all__ = ["QueuedJob", "amount_text", "queued_jobs", "why_no_room", "why_not_running"]
+__all__ = ["QueuedJob", "amount_text", "queued_jobs", "why_no_node", "why_no_room", "why_not_running"]
 
 _Objects = Iterable[Mapping[str, Any]]
 
@@ -58,9 +60,10 @@ def queued_jobs(
         # A Job has one set of pods.
         count, template = one.spec["podSets"][0]["count"], Pod(one.spec["podSets"][0]["template"])
         if holds(one, "Admitted"):
-            reason = why_not_running(one.namespace, name, of_job[f"{one.namespace}/{name}"])
+            reason = why_not_running(one.namespace, name, of_job[f"{one.namespace}/{name}"], nodes)
         else:
-            reason = _why_held(one, name, queues) or why_no_room(template, count, nodes, used) or _last_answer(one)
+            lack = why_no_room(template, count, nodes, used) or _last_answer(one)
+            reason = _why_held(one, name, queues) or _with_full_disks(lack, template, nodes)
             if holds(one, "Evicted") and (evicted := one.conditions["Evicted"])["reason"] == "Preempted":
                 reason = f"{evicted['message']}; {reason}"
         total = {resource: float(amount * count) for resource, amount in requests_of(template).items()}
@@ -75,16 +78,30 @@ def amount_text(resource: str, amount: float | Decimal) -> str:
     return f"{round(float(amount) / 2**30, 1):g} GiB" if amount >= 2**30 else f"{amount / 2**20:.0f} MiB"
 
 
-def why_not_running(namespace: str, job: str, pods: Sequence[Pod]) -> str:
+def why_not_running(namespace: str, job: str, pods: Sequence[Pod], nodes: Sequence[Node] = ()) -> str:
     """Why a Job that the queue has admitted does not run; empty if it does."""
     if not pods:
         return f"it has no pod yet; if that lasts, `kubectl -n {namespace} describe job {job}` says why"
-    return next(filter(None, (_why_not_started(pod) for pod in pods if not pod.has_ended)), "")
+    return next(filter(None, (_why_not_started(pod, nodes) for pod in pods if not pod.has_ended)), "")
 
 
-def _why_not_started(pod: Pod) -> str:
+def why_no_node(pod: Pod, nodes: Sequence[Node]) -> str:
+    """Why the scheduler has not placed a pod. Its own message does not mention full disks."""
+    message = str(pod.conditions.get("PodScheduled", {}).get("message") or "not scheduled yet")
+    return _with_full_disks(message, pod, nodes)
+
+
+def _with_full_disks(reason: str, pod: Pod, nodes: Sequence[Node]) -> str:
+    """Adds the full disks to the reason why the other nodes do not take a pod."""
+    full = why_disks_refuse(pod, nodes)
+    if not full:
+        return reason
+    return f"{full}; otherwise: {reason}" if any(matches(pod, node) for node in nodes) else full
+
+
+def _why_not_started(pod: Pod, nodes: Sequence[Node]) -> str:
     if not pod.node:
-        return f"its pod has no node: {pod.conditions.get('PodScheduled', {}).get('message') or 'not scheduled yet'}"
+        return f"its pod has no node: {why_no_node(pod, nodes)}"
     first = pod.status.get("initContainerStatuses") or ()
     for one in (*first, *(pod.status.get("containerStatuses") or ())):
         waiting = one.get("state", {}).get("waiting", {})
@@ -132,8 +149,9 @@ def why_no_room(pod: Pod, count: int, nodes: Iterable[Node], used: Mapping[str, 
         {name: max(amount - used.get(node.name, {}).get(name, 0), Decimal(0)) for name, amount in has.items()}
         for node, has in zip(allowed, whole, strict=True)
     ]
-    terms = (pod.spec.get("affinity") or {}).get("nodeAffinity")
-    where = "no node that it can use" if terms or pod.spec.get("nodeSelector") else "no node"
+    terms = required_affinity(pod, "nodeAffinity").get("nodeSelectorTerms") or ()
+    is_choosy = any(term != {"matchExpressions": [HAS_ROOM]} for term in terms)
+    where = "no node that it can use" if is_choosy or pod.spec.get("nodeSelector") else "no node"
     needs = ", ".join(_named(name, amount) for name, amount in asked.items() if name != "pods")
     for rooms, state in ((whole, ""), (free, " free")):
         for name, amount in asked.items():

@@ -58,9 +58,9 @@ def used_script(cluster: Cluster, host: Host) -> str:
     wanted = {
         "haproxy": host in haproxy_hosts(cluster),
         "keepalived": role == "lb" and cluster.lb.vip is not None,
-        **dict.fromkeys(of_addons, True),
         "nftables": cluster.security.firewall,
         "age": role == "master" and cluster.backup.schedule.enabled,
+        **dict.fromkeys(of_addons, True),
         "curl": uses_curl,
     }
     names = (*base_packages(role), *cluster.host.extra_packages, *(name for name in wanted if wanted[name]))
