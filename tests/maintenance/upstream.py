@@ -33,17 +33,17 @@ from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
 from mlops_infra.model.sections.versions import Versions, tested_with
 from mlops_infra.phases.host.distribution import SUPPORTED, oldest_containerd
 from mlops_infra.phases.kubeadm.releases import pause_image
-from mlops_infra.render.catalogue import Artifact
-from mlops_infra.transport.registry import (
+from mlops_infra.pod.common.image_name import ImageName
+from mlops_infra.pod.common.registry import (
     Endpoint,
     HttpRequest,
     HttpResponse,
-    ImageName,
     complete,
     look_up,
     nearest_tags,
     origin_of,
 )
+from mlops_infra.render.catalogue import Artifact
 from mlops_infra.ui.console import write
 from pinned import ARTIFACTS, all_images
 

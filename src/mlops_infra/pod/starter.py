@@ -30,6 +30,7 @@ from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import Launcher, recorded, stop_jobs, without_origin
+from mlops_infra.pod.jobs.images import ImageUnknownError
 from mlops_infra.pod.jobs.last_files import unsaved_runs
 from mlops_infra.pod.jobs.retention import CRON_JOB_TAG, SUCCESS_TAG, remove_outdated_files
 from mlops_infra.pod.jobs.schedule import (
@@ -44,6 +45,7 @@ from mlops_infra.pod.jobs.schedule import (
 )
 
 _PAUSE = 3
+_PAUSE_AFTER_LOOKUP = 30
 
 
 class Starter:
@@ -69,6 +71,9 @@ class Starter:
                     return None
                 if self._has_started and (result := self._final_result()):
                     return result
+            except ImageUnknownError as error:
+                self._wait_for(error.problem)
+                time.sleep(_PAUSE_AFTER_LOOKUP)
             except RunError as error:
                 stop_jobs(self._api, self._tracking, self._unfinished())
                 return Result(1, error.problem, error.remedy)
@@ -160,9 +165,11 @@ class Starter:
             if (login := self._api("GET", f"secrets/{SCHEDULE_LOGIN}")) is None:
                 raise RequestError("", 404, f"the Secret {SCHEDULE_LOGIN} is missing")
             tags = without_origin(self._order.recipe.tags) | {SCHEDULE_TAG: self._name, CRON_JOB_TAG: self._cron_job}
-            recipe = replace(self._order.recipe, kind="run", timetable=None, tags=tags)
+            launcher = Launcher(self._order, self._api, self._tracking)
+            image = launcher.newest_image(self._id, seconds=max(int(self._deadline - time.time()), 1))
+            recipe = replace(self._order.recipe, kind="run", timetable=None, tags=tags, image=image)
             secret = login["data"] | own_secret.get("data", {})
-            Launcher(self._order, self._api, self._tracking).start(self._id, recipe, secret)
+            launcher.start(self._id, recipe, secret)
             say(f"started {self._id}")
         self._api(
             "PATCH", f"jobs/{self._own['metadata']['name']}", {"metadata": {"annotations": {HAS_STARTED: "true"}}}

@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 from base64 import b64encode
+from collections import Counter
 from copy import deepcopy
 from itertools import count
 from pathlib import Path
@@ -21,9 +22,11 @@ from mlops_infra.client.base.session import ExistsError, Session
 from mlops_infra.pod import agent
 from mlops_infra.pod.common import contract
 from mlops_infra.pod.common.contract import Inside, Order, Settings
+from mlops_infra.pod.common.image_name import ImageName
 from mlops_infra.pod.common.job import ID
 from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.jobs.images import LOOKS_UP
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.node_cache import cache
 
@@ -78,6 +81,7 @@ class StandInKubernetes(dict):
     def __init__(self):
         self.server, self.requests = SimpleNamespace(url="https://kubernetes", retry_seconds=0), []
         self.before = lambda method, what: None
+        self._pushes = Counter()
 
     def __call__(self, method, what, body=None, labelSelector="", fieldSelector="", dryRun="", **_):  # noqa: N803
         self.requests.append(f"{method} {what}")
@@ -94,6 +98,17 @@ class StandInKubernetes(dict):
                 names = [name for name in names if name.endswith(f"/{fieldSelector.partition('=')[2]}")]
             return {"items": [self._answer(method, name, body) for name in names]}
         return self._answer(method, what, body) if what in self else None
+
+    def push(self, tag):
+        """Makes a tag name a new image, and returns that with its digest. Every tag names one from the start."""
+        self._pushes[tag] += 1
+        return f"{tag}@sha256:{self._pushes[tag]:064}"
+
+    def pull(self, image, policy):
+        """Returns the status of a container with this image."""
+        name = ImageName.of(image)
+        digest = name.digest or f"sha256:{self._pushes[image]:064}"
+        return {"imageID": f"{name.registry}/{name.repository}@{digest}", "state": {"terminated": {}}}
 
     def log(self, pod, container, **_):
         return b"the last words of the replica\n"
@@ -129,6 +144,9 @@ class StandInKubernetes(dict):
         return deepcopy(self[name])
 
     def _control(self, name):
+        if LOOKS_UP in self[name]["metadata"].get("labels", {}) and not self[name]["status"]:
+            (container,) = self[name]["spec"]["containers"]
+            self[name]["status"] = {"containerStatuses": [self.pull(container["image"], container["imagePullPolicy"])]}
         if not name.startswith("deployments/"):
             return
         deployment = self[name]

@@ -51,6 +51,8 @@ def _gateways(monkeypatch):
 
 
 def serve(client, endpoint=SHOP, **env):
+    """Each call has another image, and so makes another version."""
+    client.session.kubernetes.push("debian")
     return client.serve(["server"], endpoint, Options(image="debian", env=env))
 
 
@@ -248,7 +250,8 @@ def test_an_endpoint_of_release_0_3_keeps_its_options_and_is_not_given_keys_that
     options = json.loads(
         platform.kubernetes[DEPLOYMENT]["spec"]["template"]["metadata"]["annotations"]["mlops/options"]
     )
-    assert options == {"replicas": 3, "port": 8000, "health": "/up", "env": {"A": "1"}, "image": "debian"}
+    assert options.pop("image").startswith("debian")
+    assert options == {"replicas": 3, "port": 8000, "health": "/up", "env": {"A": "1"}}
     client.add_key("shop", "app")
     with pytest.raises(InfraError, match="would refuse keys of app"):
         client.rollback("shop")

@@ -13,8 +13,9 @@ from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.releases.data import etcd_image, releases
 from mlops_infra.model.sections import versions
+from mlops_infra.pod.common.image_name import ImageName
+from mlops_infra.pod.common.registry import origin_of
 from mlops_infra.render.catalogue import Artifact
-from mlops_infra.transport.registry import ImageName, origin_of
 from pinned import all_images
 
 pytestmark = pytest.mark.tools

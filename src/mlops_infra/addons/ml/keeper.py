@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 
 from mlops_infra.addons.ml.garage import peers_digest
-from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores, instances_of
+from mlops_infra.addons.ml.registry import REGISTRY, registry_address
+from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores, instances_of, public_host
 from mlops_infra.addons.ml.tracking import FREEING_KEY
 from mlops_infra.core import ApiObject
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.eviction import reserve_variables
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
@@ -32,7 +34,7 @@ def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
     programs = shipping.Programs(_PROGRAM)
     files = programs.files | {"main.py": shipping.entry(_PROGRAM)}
     files["settings.json"] = json.dumps(_settings(stores), indent=1)
-    secrets = _secrets(stores)
+    secrets = _secrets(stores) | reserve_variables(stores.cluster)
     mark = stores.derived("config", files, secrets)[:16]
     *others, workload = manifests(
         "ml/keeper", stores.cluster, files=files, secrets=secrets, mark=mark, port=_PORT,
@@ -41,6 +43,8 @@ def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
     on_masters(stores.cluster, workload, replicas=1)
     if has_run_logins(stores.cluster):
         others += manifests("ml/run-logins", stores.cluster)
+    if stores.cluster.ml.registry:
+        others += manifests("ml/kept-images", stores.cluster)
     return *others, workload
 
 
@@ -50,11 +54,13 @@ def _settings(stores: Stores) -> Manifest:
     is_replicated = cluster.ml_replicas > 1
     watchers = {"garage": bool(garage), "nodes": is_replicated, "postgres": is_replicated and ml.has_database}
     watchers["runs"] = has_run_logins(cluster)
+    watchers["images"] = ml.registry
     logins = {"registry": ml.registry, "s3": bool(garage), "mlflow": ml.tracking}
     return {
         "watchers": [name for name, is_on in watchers.items() if is_on],
         "logins": [name for name, is_on in logins.items() if is_on],
         "port": _PORT,
+        "registry": {"host": public_host(cluster, REGISTRY.name), "url": f"http://{registry_address(cluster)}"},
         "replicas": cluster.ml_replicas,
         "store": cluster.ml_store,
         "garage": garage,

@@ -13,8 +13,8 @@ from urllib.parse import SplitResult, urlsplit
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.proxy import containerd_proxy
+from mlops_infra.pod.common.registry import HttpRequest, HttpResponse
 from mlops_infra.render import render
-from mlops_infra.transport.registry import HttpRequest, HttpResponse
 
 __all__ = ["send_from_host"]
 

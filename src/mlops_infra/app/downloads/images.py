@@ -16,8 +16,9 @@ from mlops_infra.phases.kubeadm.config import CRI_SOCKET
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import ImageNeed
 from mlops_infra.phases.preflight.sources import mirror_of
+from mlops_infra.pod.common.image_name import ImageName
+from mlops_infra.pod.common.registry import Endpoint, Resolved, complete, look_up, origin_of
 from mlops_infra.render import render
-from mlops_infra.transport.registry import Endpoint, ImageName, Resolved, complete, look_up, origin_of
 
 __all__ = ["image_findings"]
 

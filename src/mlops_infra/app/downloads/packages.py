@@ -17,9 +17,9 @@ from mlops_infra.phases.host.proxy import apt_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import PackageNeed
 from mlops_infra.phases.running_versions import CONTAINERD
+from mlops_infra.pod.common.registry import nearest_tags
 from mlops_infra.render import render
 from mlops_infra.resources import File
-from mlops_infra.transport.registry import nearest_tags
 
 __all__ = ["Offer", "package_findings", "read_offer"]
 

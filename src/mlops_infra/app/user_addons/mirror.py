@@ -17,7 +17,7 @@ from mlops_infra.mirror.progress import MirrorError, Say, say_through
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
-from mlops_infra.transport.registry import ImageName
+from mlops_infra.pod.common.image_name import ImageName
 
 __all__ = ["add_image", "mirror_addons"]
 

@@ -230,7 +230,7 @@ def data_sets(given: Sequence[str]) -> dict[str, str]:
 
 
 def _refuse_home_folder(text: str) -> None:
-    """A run's home folder is /work, which is erased after the run."""
+    """A run's home folder is /work, where nothing can be mounted."""
     if found := re.fullmatch(r"(.+):(~|\$HOME|\$\{HOME\}|/work)(/[^:]*)?", text):
         source, home, rest = found.groups("")
         option = shlex.quote(f"{source}:/data{rest}")

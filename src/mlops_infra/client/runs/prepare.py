@@ -24,6 +24,7 @@ from mlops_infra.client.project.tree import Tree, read_tree
 from mlops_infra.client.project.typed_command import for_gpus, understood
 from mlops_infra.client.project.unsent import notices_about
 from mlops_infra.client.project.wheels import PYPI, Index
+from mlops_infra.client.runs.images import refuse_deleted_image
 from mlops_infra.client.runs.inside import calls_mlops
 from mlops_infra.client.runs.runs import (
     Run,
@@ -36,6 +37,7 @@ from mlops_infra.pod.common.contract import (
     Needs,
     Recipe,
 )
+from mlops_infra.pod.common.image_name import is_pinned
 from mlops_infra.pod.common.job import PARENT
 from mlops_infra.pod.jobs.children import locks_of, without_origin
 from mlops_infra.pod.jobs.trials import read_trials
@@ -165,6 +167,10 @@ def submission_of_run(session: Session, run: Run, options: Options, say: Callabl
             raise InfraError(f"All runs of {run.id} have finished", remedy="--again also takes the id of one of them.")
         say(f"repeating {len(left)} of its {len(trials)} runs, with the code that they had")
         recipe = replace(recipe, sweep=replace(recipe.sweep, values=left))
+    if is_pinned(recipe.image):
+        refuse_deleted_image(session, recipe.image, run.id)
+    elif recipe.image:
+        say(f"{run.id} has not noted the digest of {recipe.image}, so this runs what that tag names now")
     repeated = replace(recipe, **options.limits(), tags=without_origin(recipe.tags) | {"mlops.repeats": run.id})
     locks = locks_of(session.tracking, run.artifacts)
     return Submission(session, replace(repeated, name=options.name or recipe.name), locks=locks, say=say)

@@ -18,6 +18,7 @@ from mlops_infra.client.base.gpus import refuse_without_queue, used_on_nodes
 from mlops_infra.client.base.room import Taken, platform_requests, refuse_without_room, with_companions
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
 from mlops_infra.client.project.code import Code
+from mlops_infra.client.runs.images import digest_of
 from mlops_infra.client.runs.inside import ClientArchive, works_with
 from mlops_infra.client.runs.remove import check_not_removed, refuse_old_platform
 from mlops_infra.client.runs.resuming import starting_point, wait_for_last_files, with_limit_tag, without_default_limit
@@ -30,10 +31,12 @@ from mlops_infra.client.runs.runs import (
 )
 from mlops_infra.client.runs.schedules import store_programs
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.kube.full_disks import with_room
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
 from mlops_infra.pod.common.contract import (
     NO_SAVE_LIMIT,
+    RUN_ACCOUNT,
     Gpus,
     Identity,
     Inside,
@@ -43,11 +46,14 @@ from mlops_infra.pod.common.contract import (
     Rollout,
 )
 from mlops_infra.pod.common.folders import folder_names, is_folder
+from mlops_infra.pod.common.image_name import is_pinned
 from mlops_infra.pod.common.job import PARENT_TAG, SCHEDULE_TAG, RunError
 from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import record, recorded
+from mlops_infra.pod.jobs.gpu_memory import with_memory
+from mlops_infra.pod.jobs.images import NodeLookup
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.jobs.schedule import cron_job
 from mlops_infra.pod.jobs.trials import Trial, read_trials, with_values
@@ -147,14 +153,39 @@ class Submission:
         tags = {key: value for key, value in self.recipe.tags.items() if key != "mlops.repeats"}
         self.recipe = replace(self.recipe, resumes=resumes, save_limit=limit, tags=tags | {RESUMES_TAG: run.id})
 
+    def pin_image(self, account: str) -> None:
+        """Replaces the tag of --image by what it names now, for pods of this service account. Raises InfraError."""
+        image = self.recipe.image
+        if not image or is_pinned(image):
+            return
+        if digest := digest_of(self.session, image):
+            self.recipe = replace(self.recipe, image=f"{image}@{digest}")
+            return
+        lookup = NodeLookup(
+            api=self.session.api,
+            nodes=self._listed_nodes,
+            account=account,
+            gpus=self.gpus if self.recipe.gpus else None,
+            domain=self.session.settings.domain,
+            say=self.say,
+        )
+        try:
+            self.recipe = replace(self.recipe, image=lookup.pin(image))
+        except RunError as error:
+            raise InfraError(error.problem, remedy=error.remedy) from None
+
+    @cached_property
+    def _listed_nodes(self) -> list[Json]:
+        return self.session.items("nodes", namespace="")
+
     @cached_property
     def nodes(self) -> list[Node]:
         """All nodes as they are when they work: one that is down or in maintenance may return."""
-        nodes = self.session.items("nodes", namespace="")
+        nodes = self._listed_nodes
         for node in nodes:
             taints = node["spec"].get("taints", ())
             node["spec"]["taints"] = [taint for taint in taints if not taint["key"].startswith("node.kubernetes.io/")]
-        return list(map(Node, nodes))
+        return [with_room(Node(node)) for node in nodes]
 
     @cached_property
     def gpus(self) -> Gpus:
@@ -164,6 +195,11 @@ class Submission:
         if needs_free_ones:
             nodes = nodes_with(folder_names(self.recipe.data), nodes) or nodes
         return choose_gpus(self.recipe, gpu_types(nodes, used_on_nodes(self.session) if needs_free_ones else None))
+
+    @cached_property
+    def _placement(self) -> Gpus:
+        board = self.session.published("mlops-queue") if self.recipe.gpus else {}
+        return with_memory(self.gpus, self.recipe, self._listed_nodes, board)
 
     @cached_property
     def _platform_requests(self) -> Taken:
@@ -252,6 +288,7 @@ class Submission:
         self.draft(rollout)
         if self.recipe.has_program or self.recipe.sweep:
             self._warn_of_what_keeps_it_from_saving()
+            self.pin_image(RUN_ACCOUNT)
         with ThreadPoolExecutor() as pool:
             uploads = [pool.submit(store_programs, self.session)]
             experiment_id = self.experiment_id
@@ -302,7 +339,7 @@ class Submission:
             has_node_keeper=settings.has_node_keeper,
             keeps_folders=settings.keeps_folders,
             rollout=rollout,
-            placement=self.gpus,
+            placement=self._placement,
         )
 
     def _job(self, identity: Identity, rollout: Rollout | None, labels: Mapping[str, str] | None = None) -> Json:

@@ -7,6 +7,7 @@ from dataclasses import asdict, replace
 from mlops_infra.client.runs.submit import Submission
 from mlops_infra.client.serving.serving_objects import Serving
 from mlops_infra.pod.common.contract import Rollout
+from mlops_infra.pod.common.image_name import is_pinned
 from mlops_infra.pod.serving.content import digest_of_values
 
 _OF_RECIPE = ("command", "model", "folder", "python", "image", "data", "env", "weights")
@@ -39,7 +40,8 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> 
         salt = submission.session.api("GET", f"secrets/serve-{serving.name}")["metadata"]["uid"]
     asked = digest_of_values(program, options, packages, salt, submission.secret_values())
     settings = submission.session.settings
-    unknown = submission.id if _is_pulled_anew(recipe.image) else ""
+    # The same tag may be another image.
+    unknown = submission.id if serving.options.get("image") and not is_pinned(recipe.image) else ""
     added = (settings.image, settings.gateway_image, settings.domain, settings.variables, settings.claims)
     circumstances = digest_of_values(added, serving.start_timeout, unknown)
     return replace(
@@ -50,8 +52,3 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> 
         circumstances=circumstances,
         repeats=serving.repeats,
     )
-
-
-def _is_pulled_anew(image: str) -> bool:
-    """Whether Kubernetes asks the registry at each start, so that the same name may be another image."""
-    return bool(image) and "@" not in image and image.rpartition("/")[2].partition(":")[2] in ("", "latest")

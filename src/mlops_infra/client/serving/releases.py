@@ -52,6 +52,7 @@ from mlops_infra.pod.serving.switching import ROUTING
 _LONGEST_EXAMPLE = 2000
 _HAS_SESSIONS = re.compile(rb"(?m)^\s*(?:import|from) +(gradio|streamlit|chainlit|nicegui)\b")
 """The imports of a page whose requests all have to reach one replica."""
+_ACCOUNT_OF_REPLICAS = "default"
 _USE_REPLACE = "Add --replace, which stops the old version first"
 
 
@@ -184,6 +185,8 @@ class NewVersion:
         if earlier := submission.started_before():
             return earlier
         self.plan()
+        if self.serving.options.get("image"):
+            submission.pin_image(_ACCOUNT_OF_REPLICAS)
         if not session.settings.gateway_image:
             submission.say(
                 f"this platform is older than your `mlops`: its nodes have to pull {gateway_image(session.settings)}. "

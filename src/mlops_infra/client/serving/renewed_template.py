@@ -143,6 +143,8 @@ def _program_of(template: Json, options: Json) -> Program:
 
 def _keep_program(old: Json, new: Json) -> None:
     new.update({key: old[key] for key in _OF_THE_VERSION})
+    # With another policy, the tag of a version without a digest might be pulled again.
+    new["imagePullPolicy"] = old.get("imagePullPolicy", "IfNotPresent")
     new["env"] = _merged(new["env"], old["env"], "name")
     mounts = [mount for mount in old["volumeMounts"] if mount["name"] != "programs"]
     new["volumeMounts"] = _merged(mounts, new["volumeMounts"], "mountPath")

@@ -24,6 +24,7 @@ from mlops_infra.pod.common.contract import (
 )
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
+from mlops_infra.pod.common.image_name import pull_policy
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.folder_mounts import add_folders_to_replica
 from mlops_infra.pod.jobs.objects import (
@@ -216,6 +217,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
     spec["shareProcessNamespace"] = True
     spec["terminationGracePeriodSeconds"] = LONGEST_WAIT
     leave_lost_nodes_early(spec)
+    if version.settings.endpoint_priority:
+        spec["priorityClassName"] = version.settings.endpoint_priority
     items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['mlops/{name}']"}} for name in files]
     spec["volumes"].append({"name": "gateway", "downwardAPI": {"items": items}})
     spec["volumes"].append({"name": "sockets", "emptyDir": {"medium": "Memory"}})
@@ -255,6 +258,8 @@ def _program(version: Version) -> Json:
     program = container(
         "program", image, recipe.command, env | recipe.env, *_secrets(version), MLOPS_POD="metadata.name"
     )
+    if version.serving.options.get("image"):
+        program["imagePullPolicy"] = pull_policy(image)
     program |= program_probes(version.serving.start_timeout + version.serving.hang_timeout)
     program["workingDir"] = (CODE / recipe.folder).as_posix()
     program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)

@@ -6,6 +6,9 @@ from collections.abc import Sequence
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.endpoints import Endpoint
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.pod import Pod
+from mlops_infra.kube.queue import why_no_node
 from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.job import has_ended, is_leaving
 from mlops_infra.pod.common.web import Json
@@ -20,7 +23,7 @@ def unready_reasons(session: Session, endpoints: Sequence[Endpoint]) -> dict[str
             continue
         for pod in session.items("pods", f"app.kubernetes.io/name=serve-{endpoint.name}"):
             if not (is_leaving(pod) or has_ended(pod) or "Ready" in conditions(pod)):
-                found[endpoint.name] = _why_unready(pod, endpoint.name)
+                found[endpoint.name] = _why_unready(session, pod, endpoint.name)
     return found
 
 
@@ -28,8 +31,11 @@ def program_status(pod: Json) -> Json:
     return next((status for status in pod["status"].get("containerStatuses", ()) if status["name"] == "program"), {})
 
 
-def _why_unready(pod: Json, name: str) -> str:
-    if obstacle := why_unscheduled([pod]) or why_broken([pod], may_end=True):
+def _why_unready(session: Session, pod: Json, name: str) -> str:
+    if why_unscheduled([pod]):
+        nodes = [Node(node) for node in session.items("nodes", namespace="")]
+        return f"a replica waits: {why_no_node(Pod(pod), nodes)}"
+    if obstacle := why_broken([pod], may_end=True):
         return f"a replica waits: {obstacle}"
     if "ContainersReady" in conditions(pod):
         return "the node of a replica has stopped reporting"

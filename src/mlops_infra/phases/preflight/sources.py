@@ -10,7 +10,8 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.capabilities import RunsOnHosts
 from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.host.proxy import proxy_of
-from mlops_infra.transport.registry import ImageName, origin_of
+from mlops_infra.pod.common.image_name import ImageName
+from mlops_infra.pod.common.registry import origin_of
 
 __all__ = ["download_servers", "mirror_of"]
 

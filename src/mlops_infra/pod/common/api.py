@@ -60,11 +60,17 @@ class Api:
         self.namespace = namespace
         self.server = Server(url, "", str(_ACCOUNT / "ca.crt"), retry_seconds)
 
-    def __call__(self, method: str, what: str, body: object = None, **query: Any) -> Any:
-        """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist."""
+    def __call__(
+        self, method: str, what: str, body: object = None, *, namespace: str | None = None, **query: Any
+    ) -> Any:
+        """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist.
+
+        An empty `namespace` stands for all of them.
+        """
         self._read_token()
+        path = path_of(self.namespace if namespace is None else namespace, what)
         try:
-            return self.server.call(method, path_of(self.namespace, what), body, content_type(method, body), **query)
+            return self.server.call(method, path, body, content_type(method, body), **query)
         except RequestError as error:
             if error.status != 404:
                 raise

@@ -43,6 +43,8 @@ ORDER, ORDER_FILE = "mlops/run", "/etc/mlops/run/run.json"
 """The annotation of a pod that has its `Order`, and the file in which the agent finds that."""
 LOGIN_FOLDER = "/etc/mlops/login"
 """The agent's copy of the run's Secret. Unlike its variables, it changes when `mlops login` brings a new grant."""
+KILLS_VOLUME, KILLS_FOLDER = "mlops-memory-kills", "/etc/mlops/memory-kills"
+"""The volume into which a node writes which of a pod's processes were killed for memory, and where an agent has it."""
 PERSON = "mlops/person"
 """The annotation of a pod with the name of who has started it."""
 ABOUT = "mlops/about"
@@ -117,6 +119,10 @@ class Settings:
     """Where the weights of language models are kept, if the platform has a bucket."""
     idle_gpus: int = 0
     """The seconds after which a run whose GPUs are all idle gives way to one that waits. With 0 it never does."""
+    mirrored: list[str] = field(default_factory=lambda: ["_default"])
+    """The registries for which the nodes ask a mirror. `_default` stands for all."""
+    endpoint_priority: str = ""
+    """The priority class with which a kubelet evicts endpoints after runs."""
 
     def to_json(self) -> str:
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
@@ -250,6 +256,7 @@ class Recipe:
     python: str = ""
     """The version in uv's image. It is empty if Python comes from conda."""
     image: str = ""
+    """With the digest that its tag had at the submission. A schedule, and a run of release 0.5 or before, has none."""
     gpus: int = 0
     gpu_type: str = ""
     """Such as `h100`, `40G` or `shared`."""
@@ -337,6 +344,8 @@ class Gpus:
 
     resource: str = "nvidia.com/gpu"
     affinity: dict[str, Any] = field(default_factory=dict)
+    memory: str = ""
+    """What a run's program requests with them, unless it has --memory."""
 
 
 _Value = TypeVar("_Value", bound="_OfOneRelease")

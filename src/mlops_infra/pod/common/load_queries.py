@@ -13,20 +13,24 @@ from mlops_infra.pod.common.load import GpuLoad
 
 CGROUP = PurePosixPath("/sys/fs/cgroup")
 END_OF_ANSWER = "end"
-_FILES_OF_V2 = "cpu.stat memory.current memory.peak memory.stat"
-_FILES_OF_V1 = "cpuacct/cpuacct.usage memory/memory.usage_in_bytes memory/memory.max_usage_in_bytes memory/memory.stat"
+_FILES_OF_V2 = "cpu.stat memory.current memory.peak memory.stat memory.events"
+_FILES_OF_V1 = (
+    "cpuacct/cpuacct.usage memory/memory.usage_in_bytes memory/memory.max_usage_in_bytes memory/memory.stat"
+    " memory/memory.oom_control"
+)
 _GPU_FIELDS = "uuid,utilization.gpu,memory.used,memory.total"
 
 
 def shell_functions(control: PurePath, cgroup: PurePath) -> str:
     """Returns `query_cgroup` and `query_gpus`, which write the files `cgroup` and `gpus`, and `end_query`.
 
+    An argument of `query_cgroup` names another file.
     With a broken GPU nvidia-smi may never return. So nothing waits for it, and no second one starts beside it.
     """
     folder = control.as_posix()
     return f"""\
 query_cgroup() (
-  exec >{folder}/cgroup
+  exec >{folder}/${{1:-cgroup}}
   for name in {_FILES_OF_V2} {_FILES_OF_V1}; do
     [ -r {cgroup.as_posix()}/$name ] && while read -r line; do echo "$name $line"; done <{cgroup.as_posix()}/$name
   done
@@ -54,6 +58,8 @@ class Counters:
     """The bytes in use, without the page cache that the kernel can reclaim."""
     memory_ceiling: int | None = None
     """The most bytes that it has ever had, with that cache."""
+    memory_kills: int | None = None
+    """How many of its processes the kernel has killed, for its own limit or for the node's lack of memory."""
 
 
 def counters_in(answer: str) -> Counters:
@@ -66,7 +72,9 @@ def counters_in(answer: str) -> Counters:
     memory = _without_cache(found, "memory.current", "memory.stat ")
     if memory is None:
         memory = _without_cache(found, "memory/memory.usage_in_bytes", "memory/memory.stat total_")
-    return Counters(cpu_seconds, memory, found.get("memory.peak") or found.get("memory/memory.max_usage_in_bytes"))
+    ceiling = found.get("memory.peak") or found.get("memory/memory.max_usage_in_bytes")
+    kills = found.get("memory.events oom_kill", found.get("memory/memory.oom_control oom_kill"))
+    return Counters(cpu_seconds, memory, ceiling, kills)
 
 
 def _without_cache(found: dict[str, int], total: str, prefix: str) -> int | None:

@@ -82,6 +82,7 @@ if [ -e {folder}/stopped ]; then
   send KILL $others; wait $program; code=$?
 fi 2>/dev/null
 echo $code >{folder}/exit
+query_cgroup last-cgroup 2>/dev/null
 exit $code
 """
 
@@ -165,6 +166,12 @@ class Program:
                 answer = file.read_text("latin-1")
                 if answer.splitlines()[-1:] == [END_OF_ANSWER]:
                     return answer
+        return ""
+
+    def last_cgroup(self) -> str:
+        """Returns the answer to the query `cgroup` at the program's end, or nothing if its container was killed."""
+        with suppress(OSError):
+            return (self._control / "last-cgroup").read_text("latin-1")
         return ""
 
     def kill(self) -> None:

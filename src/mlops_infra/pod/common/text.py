@@ -18,6 +18,17 @@ def size_text(size: float | None) -> str:
     return f"{size:.0f} B"
 
 
+def bytes_of(size: str) -> float:
+    """Returns the bytes of a size as Kubernetes writes it, and 0 for any other text."""
+    found = re.fullmatch(r"(\d+(?:\.\d+)?(?:[eE]\+?\d+)?)(?:(m)|([kKMGTP])(i?))?", size)
+    if not found:
+        return 0
+    number, milli, prefix, binary = found.groups()
+    if not prefix:
+        return float(number) / (1000 if milli else 1)
+    return float(number) * float(1024 if binary else 1000) ** ("KMGTP".index(prefix.upper()) + 1)
+
+
 def time_text(seconds: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
 

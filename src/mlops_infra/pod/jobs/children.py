@@ -19,18 +19,24 @@ from mlops_infra.pod.common.contract import (
     CONDA_LOCK,
     LAUNCH_ACCOUNT,
     PYTHON_LOCK,
+    RUN_ACCOUNT,
     SETTINGS_FILE,
     SITE_FOLDER,
+    Gpus,
     Identity,
     Order,
     Recipe,
     Settings,
 )
+from mlops_infra.pod.common.image_name import is_pinned
 from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
 from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
-from mlops_infra.pod.common.tracking import Tracking, artifact_path
+from mlops_infra.pod.common.text import say
+from mlops_infra.pod.common.tracking import Tracking, artifact_path, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs import objects
+from mlops_infra.pod.jobs.gpu_memory import with_memory
+from mlops_infra.pod.jobs.images import NodeLookup
 
 _SHOWN = ("gpus", "gpu_type", "cpus", "memory", "nodes", "image", "code", "kind", "name")
 
@@ -134,6 +140,36 @@ class Launcher:
             raise RequestError("", 404, f"the versions of its packages were deleted with {self._order.identity.id}")
         return locks
 
+    def newest_image(self, id_: str, seconds: int) -> str:
+        """Returns the image that the tag names now, or that an interrupted start of this run has chosen.
+
+        Raises RunError, also if no node has pulled it within these seconds.
+        """
+        recipe = self._order.recipe
+        if not recipe.image or is_pinned(recipe.image):
+            return recipe.image
+        if earlier := recorded(self._tracking, self._order.identity.experiment_id, id_):
+            return tags_of(earlier).get("mlops.image", recipe.image)
+        lookup = NodeLookup(
+            api=self._api,
+            nodes=self._nodes(),
+            account=RUN_ACCOUNT,
+            gpus=self._order.placement if recipe.gpus else None,
+            domain=site_settings().domain,
+            say=say,
+            seconds=seconds,
+        )
+        return lookup.pin(recipe.image)
+
+    def _nodes(self) -> list[Json]:
+        return list(self._api("GET", "nodes", namespace="")["items"])
+
+    def _placement(self, recipe: Recipe) -> Gpus:
+        """The nodes may have changed since the submission."""
+        published = self._api("GET", "configmaps/mlops-queue", namespace="kueue-system")
+        board = json.loads(published["data"]["json"]) if published else {}
+        return with_memory(self._order.placement, recipe, self._nodes(), board)
+
     def start(self, id_: str, recipe: Recipe, secret: Mapping[str, str], title: str = "") -> None:
         """Starts a run, unless it has ended. This can be repeated. `secret` is the data of its Secret."""
         tracking, parent, settings = self._tracking, self._order.identity, site_settings()
@@ -145,6 +181,8 @@ class Launcher:
         for name, content in {"mlops.json": recipe.to_json().encode(), **locks}.items():
             tracking.upload(f"{identity.artifacts}/{name}", content)
         order = replace(self._order, recipe=recipe, identity=identity, cache_size=settings.cache_size)
+        if recipe.gpus:
+            order = replace(order, placement=self._placement(recipe))
         create(self._api, objects.manifest("Secret", order.job_name, data=dict(secret)))
         job = objects.job(order, settings)
         add_ticket(job, os.environ.get(TICKET_VARIABLE, ""))

@@ -16,10 +16,12 @@ from mlops_infra.pod.common.api import GROUPS
 from mlops_infra.pod.common.contract import ABOUT, Gpus, Inside, Order, Recipe, Settings
 from mlops_infra.pod.common.environment import CONTROL, DRIVER
 from mlops_infra.pod.common.folders import is_folder
+from mlops_infra.pod.common.image_name import pull_policy
 from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG
 from mlops_infra.pod.common.program import shell_script
 from mlops_infra.pod.common.programs_release import PROGRAMS, RELEASE
 from mlops_infra.pod.common.shipping import Programs
+from mlops_infra.pod.common.short_disk import avoiding_short_disks
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.folder_mounts import add_folders
@@ -200,11 +202,13 @@ def _pod_of_job(order: Order, settings: Settings) -> Json:
     if recipe.has_program:
         if recipe.gpus and settings.gpu_grace:
             grace = settings.gpu_grace
-        spec["affinity"] |= order.placement.affinity
+        spec["affinity"] |= avoiding_short_disks(order.placement.affinity)
         spec["containers"].append(_program(order, settings, grace))
         spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in settings.claims)
         agent, program = spec["containers"]
         add_folders(spec, recipe.data, checker=agent, program=program)
+        spec["volumes"].append({"name": contract.KILLS_VOLUME, "emptyDir": {}})
+        agent["volumeMounts"].append({"name": contract.KILLS_VOLUME, "mountPath": contract.KILLS_FOLDER})
     if order.has_lasting_folder:
         _keep_folders_on_node(spec)
     if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
@@ -276,7 +280,9 @@ def _program(order: Order, settings: Settings, grace: int) -> Json:
     if recipe.client:
         fields["MLOPS_NAMESPACE"] = "metadata.namespace"
     program = container("program", image, command, env | recipe.env, order.job_name, **fields)
-    program["resources"] = resources(recipe, order.placement, 0.5, "1Gi")
+    program["resources"] = resources(recipe, order.placement, 0.5, order.placement.memory or "1Gi")
+    if recipe.image:
+        program["imagePullPolicy"] = pull_policy(recipe.image)
     mounts = program["volumeMounts"]
     mounts += ({"name": name, "mountPath": path} for name, path in settings.claims.items())
     if recipe.needs:

@@ -12,12 +12,14 @@ from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.contract import Order
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.load import LOAD, STOPPED_AS_IDLE, Load
+from mlops_infra.pod.common.load_queries import counters_in
 from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import present_login
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.jobs.children import site_settings
 from mlops_infra.pod.measuring.idle_gpus import IdleGpus
+from mlops_infra.pod.measuring.memory_kills import MemoryKills
 from mlops_infra.pod.measuring.samples import Sample, Sampler
 from mlops_infra.pod.measuring.summary import Summary
 from mlops_infra.pod.measuring.system_metrics import SystemMetrics
@@ -37,6 +39,7 @@ class Monitor:
         self._tracking = Tracking(os.environ, retry_seconds=0)
         self._sampler = Sampler(program, order.recipe.gpus)
         self._idle = IdleGpus(order.recipe, say)
+        self._kills = MemoryKills(order.recipe.memory, say)
         self._summary = Summary(order.recipe, shares_gpu=order.placement.resource.endswith(".shared"))
         self._metrics = SystemMetrics(self._tracking, order.identity.run, job.rank if job.size > 1 else None)
         self._lock = Lock()
@@ -48,8 +51,9 @@ class Monitor:
         Thread(target=self._measure_until_end, daemon=True).start()
 
     def conclude(self, *, has_failed: bool) -> None:
-        """Says what the program has used, and why it was stopped if that was for its idle GPUs."""
+        """Says what the program has used and lost, and why it was stopped if that was for its idle GPUs."""
         with suppress(Exception), self._lock:
+            self._kills.report(counters_in(self._program.last_cgroup()).memory_kills)
             if line := self._summary.line(has_failed=has_failed):
                 self._say(line)
         if self._idle.has_ever_warned and self._program.was_stopped:
@@ -74,6 +78,7 @@ class Monitor:
         with self._lock:
             if self._program.ended.is_set() or self._program.was_stopped:
                 return
+            self._kills.report(sample.memory_kills)
             self._summary.add(sample)
             self._idle.add(sample, self._idle_limit)
         self._count += 1

@@ -31,6 +31,7 @@ class Sample:
     memory_ceiling: int | None = None
     may_be_fetching: bool = False
     """False if it has been seen neither to download nor to install packages since the last sample."""
+    memory_kills: int | None = None
 
 
 class Sampler:
@@ -55,7 +56,7 @@ class Sampler:
         self._cpu_seconds = counters.cpu_seconds
         may_be_fetching = any([self._may_have_downloaded(seconds), self._may_have_installed()])
         gpus = gpus_in(self._program.query("gpus"), self._gpus) if self._gpus else ()
-        return Sample(now, gpus, cpus, counters.memory, counters.memory_ceiling, may_be_fetching)
+        return Sample(now, gpus, cpus, counters.memory, counters.memory_ceiling, may_be_fetching, counters.memory_kills)
 
     def _may_have_downloaded(self, seconds: float) -> bool:
         before = self._received

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import math
-import re
 from collections import defaultdict
 from dataclasses import dataclass
 
 from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.text import size_text
+from mlops_infra.pod.common.text import bytes_of, size_text
 from mlops_infra.pod.measuring.samples import Sample
 
 _FOR_FIGURES = 5
@@ -105,7 +104,7 @@ class Summary:
     def _memory_text(self) -> str:
         if not self._is_known(self._memory):
             return ""
-        if held := _bytes_of(self._recipe.memory):
+        if held := bytes_of(self._recipe.memory):
             return f"at most {size_text(self._memory.peak)} of {size_text(held)} of memory"
         return f"at most {size_text(self._memory.peak)} of memory"
 
@@ -126,14 +125,8 @@ class Summary:
 
     def _memory_advice(self) -> str:
         """Goes by the kernel's own peak, because the samples miss a short one."""
-        held = _bytes_of(self._recipe.memory)
+        held = bytes_of(self._recipe.memory)
         enough = math.ceil(max(self._memory_ceiling.peak, self._memory.peak) * 1.5 / 2**30)
         if self._is_known(self._memory_ceiling) and held >= 2 * enough * 2**30 + 2**32 and self._recipe.nodes == 1:
             return f"--memory {enough}G would have been enough."
         return ""
-
-
-def _bytes_of(memory: str) -> float:
-    """Returns the bytes of a recipe's `memory`, and 0 without one."""
-    found = re.fullmatch(r"(\d+(?:\.\d+)?)([KMGT])i", memory)
-    return float(found[1]) * 1024 ** ("KMGT".index(found[2]) + 1) if found else 0

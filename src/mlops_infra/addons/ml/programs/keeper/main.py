@@ -16,6 +16,7 @@ from mlops_infra.addons.ml.programs.keeper import (
     dump,
     garage,
     garage_watch,
+    kept_images,
     logins,
     nodes,
     postgres,
@@ -29,10 +30,11 @@ from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2
-PERIODS = {"runs": 0.2}
+PERIODS = {"runs": 0.2, "images": 0.2}
 """The shorter pauses of the watchers that wait for a change themselves."""
 WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
     "garage": garage_watch.watch,
+    "images": kept_images.watch,
     "nodes": nodes.watch,
     "postgres": postgres.watch,
     "runs": run_logins.watch,

@@ -13,12 +13,13 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, TypeVar
 from urllib.parse import urlencode, urljoin, urlsplit
 
+from mlops_infra.pod.common.image_name import ImageName
+
 __all__ = [
     "ACCEPT",
     "Endpoint",
     "HttpRequest",
     "HttpResponse",
-    "ImageName",
     "Lookup",
     "Resolved",
     "Web",
@@ -67,34 +68,6 @@ Lookup = Generator[HttpRequest, HttpResponse, T]
 
 
 @dataclass(frozen=True, slots=True)
-class ImageName:
-    """An image as containerd reads its name: `busybox:1` is `docker.io/library/busybox:1`."""
-
-    registry: str
-    repository: str
-    tag: str
-    digest: str = ""
-
-    @classmethod
-    def of(cls, text: str) -> ImageName:
-        named, _, digest = text.partition("@")
-        first, slash, rest = named.partition("/")
-        if not slash or not ("." in first or ":" in first or first == "localhost"):
-            first, rest = "docker.io", named
-        repository, _, tag = rest.partition(":")
-        library = "library/" if first == "docker.io" and "/" not in repository else ""
-        return cls(first, library + repository, tag or ("" if digest else "latest"), digest)
-
-    @property
-    def pulled(self) -> str:
-        """The name under which a node stores it: a digest takes the place of the tag."""
-        return str(replace(self, tag="") if self.digest else self)
-
-    def __str__(self) -> str:
-        return f"{self.registry}/{self.repository}{self.tag and ':' + self.tag}{self.digest and '@' + self.digest}"
-
-
-@dataclass(frozen=True, slots=True)
 class Endpoint:
     """The base URL of a registry's API, such as `https://ghcr.io/v2`. `login`: the value of `Authorization`."""
 
@@ -118,6 +91,8 @@ class Resolved:
     state: Literal["found", "missing", "rejected", "unreachable", "unknown"]
     detail: str = ""
     tags: tuple[str, ...] | None = None
+    digest: str = ""
+    """That of the manifest, or of the index of an image for several platforms. A registry need not name it."""
 
     def instead(self, image: ImageName) -> str:
         """What it has instead of a missing image, as a clause; empty if it does not say."""
@@ -202,7 +177,7 @@ class _Client:
         answer = yield from self._ask("HEAD", self._url(f"manifests/{self._image.digest or self._image.tag}"))
         # A proxy or a login page responds with 200 to everything.
         if answer.status == 200 and not answer.headers.get("content-type", "").startswith("text/html"):
-            return Resolved(self._endpoint, "found")
+            return Resolved(self._endpoint, "found", digest=answer.headers.get("docker-content-digest", ""))
         if answer.status == 404:
             return Resolved(self._endpoint, "missing", "not found")
         if self._is_rejected:

@@ -1,0 +1,59 @@
+"""The memory that runs with GPUs request, and kills below a small --memory. The lab's hosts share the machine's."""
+
+import json
+
+import pytest
+
+from mlops_infra.kube.objects import quantity
+
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.independent,
+    pytest.mark.covers(
+        "addons/workbench/memory_kills.py",
+        "addons/workbench/templates/memory-kills.sh.j2",
+        "pod/jobs/gpu_memory.py",
+        "pod/measuring/memory_kills.py",
+    ),
+]
+
+
+@pytest.fixture(scope="module")
+def lab(one_node):
+    return one_node
+
+
+@pytest.fixture(scope="module")
+def ada(logged_in):
+    return logged_in("ada")
+
+
+def test_all_gpus_and_a_run_without_any_work_at_once(lab, ada):
+    ids = [ada.json("run", "-d", f"--gpus={gpus}", "--cpus=0.05", "sleep", "600")["id"] for gpus in (1, 1, 0)]
+    try:
+        for id_ in ids:
+            ada.until_state(id_, "running")
+        (pod,) = json.loads(lab.kubectl(f"get pods -A -l mlops/id={ids[0]} -o json"))["items"]
+        resources = pod["spec"]["containers"][1]["resources"]
+        (node,) = json.loads(lab.kubectl("get nodes -o json"))["items"]
+        share = quantity(resources["requests"]["memory"]) / quantity(node["status"]["allocatable"]["memory"])
+        assert 0.1 < share < 0.25 and "memory" not in resources["limits"]
+    finally:
+        for id_ in ids:
+            ada("stop", id_)
+
+
+def test_the_log_names_each_killed_process(ada):
+    # The kernel goes by the name of the file that was started.
+    ada.write(
+        "both.sh",
+        """for name in loader-1 loader-2; do
+        ln -s "$(command -v python3)" /tmp/$name; /tmp/$name -c "b'x' * 2**28"; done; true""",
+    )
+    done = ada("run", "--memory=64M", "--cpus=0.05", "sh", "both.sh", rc=None)
+    said = done.stdout + done.stderr
+    assert "has killed loader-1 (" in said and "because the run has reached its --memory of 64Mi" in said
+    # Without `singleProcessOOMKill`, cgroup v2 ends the whole container with the first.
+    assert done.returncode == 137 or (done.returncode == 0 and "has killed loader-2 (" in said)
+    assert "has not noted which" not in said
