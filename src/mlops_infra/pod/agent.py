@@ -60,7 +60,7 @@ from mlops_infra.pod.serving.content import digest_of_files, digest_of_folder
 from mlops_infra.pod.serving.release import Release
 from mlops_infra.pod.snapshots.restore import fetch_code
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
-from mlops_infra.pod.watchdogs.disk import Home, watch_disk
+from mlops_infra.pod.watchdogs.disk import HomeCache, watch_disk
 from mlops_infra.pod.watchdogs.idle import IdleWatch
 
 _LOG_SAVED_EVERY = 15
@@ -78,7 +78,7 @@ class Agent:
         self.keeping: Keeping | None = None
         self.installed: Installed | None = None
         self.monitor: Monitor | None = None
-        self.home, self.view = Home(self.log.say), cache.view_of(self.job.pod_name)
+        self.home, self.view = HomeCache(self.log.say), cache.view_of(self.job.pod_name)
         self.pruning = Thread(target=cache.prune, args=(order.cache_size,), daemon=True)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
         signal.signal(signal.SIGIO, signal.SIG_IGN)
@@ -144,9 +144,10 @@ class Agent:
         first_address = self.job.meet_peers()
         (CODE / recipe.saved).mkdir(parents=True, exist_ok=True)
         keeping.note_code()
+        is_restart = has_notes or SNAPSHOTS in stored or self.job.has_predecessors
         # Other ranks may have saved since the artifacts were listed.
-        if has_notes or SNAPSHOTS in stored or recipe.resumes or recipe.nodes > 1:
-            keeping.restore(self.waiting, self.tracking)
+        if is_restart or recipe.resumes or recipe.nodes > 1:
+            keeping.restore(self.waiting, self.tracking, is_restart=is_restart)
         return self.supervise(keeping, self.start_script(first_address, is_new="logs" not in stored))
 
     def release(self, rollout: Rollout, keeping: Keeping, files: str) -> None:
@@ -272,7 +273,7 @@ class Agent:
                 idle.check()
             self.home.name_large_files()
             keeping.save_log()
-        self.home.name_all_files()
+        self.home.name_large_files()
         return program.exit_code
 
     def program_state(self) -> Json:

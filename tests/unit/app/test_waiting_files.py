@@ -22,7 +22,7 @@ FOLDER = f"{RUN_FOLDERS}/apps/run-a1-0"
 
 def notes(why, now, node="w1"):
     origin = Origin("a1", "run", "ada", "train", 1, "", "1", "", "", "run-a1-0", node, 0, 1, "")
-    data = {origin.pod: json.dumps(asdict(Note(origin, why, now, now + 86400)))}
+    data = {origin.pod: json.dumps(asdict(Note(origin, why, now)) | {"until": now - 86400})}
     return ({"metadata": {"namespace": "apps", "name": NOTES_MAP}, "data": data},)
 
 
@@ -116,7 +116,8 @@ def test_up_strands_no_files(change):
     waiting = notes("", time.time())
     assert severities(waiting, change) == severities(UNKNOWN, change) == ["refuse"]
     assert severities(waiting, change, is_allowed=True) == ["warn"]
-    assert severities((), change) == severities(waiting, {}) == severities(notes("", 0), change) == []
+    assert severities((), change) == severities(waiting, {}) == []
+    assert severities(notes("", 0), change) == ["refuse"], "however long they have waited"
 
 
 @pytest.mark.parametrize("command", ["patch", "maintenance", "upgrade"])

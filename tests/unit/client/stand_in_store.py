@@ -9,27 +9,29 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
-from mlops_infra.pod.common.contract import NO_SAVE_LIMIT
+from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, Recipe
 from mlops_infra.pod.common.notes import Origin, obstacle
 from mlops_infra.pod.common.open_files import accesses_in
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.saving.copying import Copier
-from mlops_infra.pod.saving.last_snapshot import LastSnapshot
+from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError
 from mlops_infra.pod.saving.left_spools import LeftSpools
 from mlops_infra.pod.saving.peers import Peers
 from mlops_infra.pod.saving.results import Project, Results
-from mlops_infra.pod.saving.resume import begin_saving, choose, code_after, proposal, restore_run
+from mlops_infra.pod.saving.resume import begin_saving, choose, code_after, proposal, restore_run, take_over
 from mlops_infra.pod.saving.retention import settle
 from mlops_infra.pod.saving.reuse import PROJECT, EarlierFolders
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Watch
+from mlops_infra.pod.saving.withheld import fingerprints_of
 from mlops_infra.pod.snapshots.generations import generation_of
 from mlops_infra.pod.snapshots.history import History
+from mlops_infra.pod.snapshots.home import with_tilde
 from mlops_infra.pod.snapshots.ignore import Ignored
-from mlops_infra.pod.snapshots.snapshot import Snapshot
+from mlops_infra.pod.snapshots.snapshot import FOLDER, Snapshot
 from mlops_infra.pod.snapshots.spool import UNSAVED, Spool
 
 RUN = "a" * 32
@@ -124,14 +126,35 @@ class StandInApi(dict):
         return {"data": dict(self)}
 
     def notes(self):
-        return [json.loads(text) for text in self.values()]
+        return [json.loads(text) for key, text in self.items() if not key.startswith("discard.")]
 
 
 class AtOnce(Executor):
     def submit(self, work):
         future = Future()
-        future.set_result(work())
+        try:
+            future.set_result(work())
+        except (RequestError, OSError) as error:
+            future.set_exception(error)
         return future
+
+
+def fetchable_files(store, commit):
+    """The content or the target of each path that `pull` gives of a snapshot."""
+    found = {}
+    for copy in commit.saved:
+        for path, entry in copy.snapshot.entries.items():
+            parts = (store[f"{copy.packs_folder}/{pack}"][start : start + size] for pack, start, size in entry.pieces)
+            if entry.kind != FOLDER:
+                found[with_tilde(path)] = entry.target or b"".join(parts).decode("latin-1")
+    return found
+
+
+def late_files(store):
+    """The files of each late snapshot."""
+    history = History(store, ARTIFACTS)
+    history.list_again()
+    return [fetchable_files(store, commit) for commit in history.late_commits().values()]
 
 
 def keep(node, store, api=None):
@@ -167,11 +190,14 @@ class Pod:
     def __init__(self, folder, store, code=None, *, rank=0, size=1, earlier=None, artifacts=ARTIFACTS, **settings):
         self.node, self.store = settings.get("node", folder), store
         self.now, self.said, self.reported = 0.0, [], []
-        shown = {"id": "a1", "kind": "run", "person": "ada", "command": "", "nodes": size, "submitted": ""}
+        shown = {"id": "a1", "person": "ada", "command": "", "nodes": size, "submitted": ""}
+        shown["kind"] = settings.get("kind", "run")
         place = {"run": RUN, "experiment_id": "1", "artifacts": artifacts, "logs": f"{artifacts}/logs/pod"}
         generation = generation_of(1_800_000_000 + settings.get("born", 1), 0)
         origin = Origin(**shown, **place, pod=folder.name, node="n1", rank=rank, generation=generation)
         history = History(store, artifacts)
+        if settings.get("takes_over"):
+            take_over(history, origin)
         commits = settle(history)
         proposed = proposal(commits, history.names, origin)
         if size == 1:
@@ -182,18 +208,19 @@ class Pod:
         (self.top / "outputs").mkdir(parents=True)
         self.write({name: content for name, content in (code or {}).items() if not name.endswith("/")})
         ignored = settings.get("ignored", {})
-        scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()))
+        scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()), has_home=stays)
         sent = scanner.scan().versions
         source = choose(store, commits, proposed["newest"], earlier)
         self.restored = restore_run(
             store, origin, source, earlier, self.top, take_local=EarlierFolders(self.spool).take
         )
-        project = Project(
-            code_after(self.restored, scanner, sent), "outputs", ignored, settings.get("limit", NO_SAVE_LIMIT)
-        )
+        variables = settings.get("secrets", {})
+        secrets = fingerprints_of(Recipe(command=[], secrets=list(variables)), variables)
+        limit = settings.get("limit", NO_SAVE_LIMIT)
+        project = Project(code_after(self.restored, scanner, sent), "outputs", ignored, limit, secrets)
         self.watch = Watch(scanner, project.code, lambda: self.now, own_accesses)
         uploader = Uploader(store, self.spool)
-        copier = Copier(self.top, self.spool, uploader)
+        copier = Copier(self.top, self.spool, uploader, secrets)
         copier.folder_stays = stays
         self.results = Results(
             project, Snapshot(outputs=settings.get("saved", "outputs")), copier, uploader, self.spool
@@ -226,6 +253,9 @@ class Pod:
             self.saver.notices.name_lost(LastSnapshot.after(self.saver, ending).store())
         except RequestError as error:
             return obstacle(error)
+        except TakenOverError:
+            return "a later pod has taken over"
+        self.saver.notices.name_withheld()
         return ""
 
     def hand_over(self, ending=Ending.SUCCEEDED):
@@ -237,6 +267,11 @@ class Pod:
 
     def files(self):
         return contents(self.top)
+
+    def home_files(self):
+        """The files of the home folder, by paths that begin with `~/`."""
+        found = contents(self.top.parent)
+        return {f"~/{path}": content for path, content in found.items() if not path.startswith("code/")}
 
 
 def wait_together(pods, seconds, step=1.0):

@@ -10,11 +10,11 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, FULL, StandInApi, contents, keep
+from stand_in_store import ARTIFACTS, AWAY, FULL, StandInApi, contents, keep, late_files
 
 from mlops_infra.pod.common.contract import Earlier
-from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, SHARE_IS_USED_UP, ask_to_discard, read_notes
-from mlops_infra.pod.saving import left_folder, rescue
+from mlops_infra.pod.common.notes import DISCARDED, QUOTA_IS_USED_UP, SHARE_IS_USED_UP, ask_to_discard, read_notes
+from mlops_infra.pod.saving import handover, left_folder
 from mlops_infra.pod.saving.left_spools import LeftSpools
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.history import last_snapshots
@@ -32,7 +32,7 @@ def status(store):
 
 
 def age(pod, days):
-    for name in ("end", "ending"):
+    for name in ("end", "ending", "."):
         os.utime(pod.spool.place / name, (time.time() - days * 86400,) * 2)
 
 
@@ -97,7 +97,7 @@ def test_files_wait_on_the_node_until_the_store_takes_them(new_pod, store, error
     assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
 
 
-@pytest.mark.parametrize("outcome", ["room is freed", "a week passes", "the user gives up"])
+@pytest.mark.parametrize("outcome", ["room is freed", "the user gives up"])
 @pytest.mark.parametrize(("limit", "mib", "why"), [("quota", 3, QUOTA_IS_USED_UP), ("capacity", 7, SHARE_IS_USED_UP)])
 def test_what_does_not_fit_waits_and_holds_up_nothing_else(pod, new_pod, store, limit, mib, why, outcome):
     setattr(store, limit, mib * MIB)
@@ -106,7 +106,7 @@ def test_what_does_not_fit_waits_and_holds_up_nothing_else(pod, new_pod, store, 
     assert new_pod().files() == {"outputs/metrics": "1"} and pod.reported[-1] == why
     pod.write({"outputs/metrics": "22"})
     pod.hand_over()
-    age(pod, 6.9)
+    age(pod, 400)
     api = keep(pod.node, store)
     assert read_notes(api)[0].why == why and not status(store) and store.size < MIB
     assert new_pod().files() == {"outputs/metrics": "22"}
@@ -115,10 +115,7 @@ def test_what_does_not_fit_waits_and_holds_up_nothing_else(pod, new_pod, store, 
         assert not keep(pod.node, store, api) and status(store) == ["FINISHED"]
         assert len(new_pod().files()) == 2 and not stored(store).lost
         return
-    if outcome == "a week passes":
-        age(pod, 7.1)
-    else:
-        ask_to_discard(api, "pod-1")
+    ask_to_discard(api, "pod-1")
     assert read_notes(keep(pod.node, store, api))[0].is_lost and status(store) == ["FAILED"]
     assert stored(store).lost == {"outputs/model": why} and not pod.top.exists()
 
@@ -146,27 +143,98 @@ def test_a_nearly_full_disk_gets_no_copy(pod, new_pod, store, roomy_node):
     assert new_pod().files() == pod.files()
 
 
-@pytest.mark.parametrize(
-    ("is_at_fault", "free", "is_lost"),
-    [(True, 22, True), (True, 23, False), (False, 22, False), (False, 16, True), (False, 10, False)],
-)
-def test_files_are_deleted_only_if_that_saves_the_disk(
-    pod, new_pod, store, roomy_node, monkeypatch, is_at_fault, free, is_lost
+@pytest.mark.parametrize("is_at_fault", [True, False])
+@pytest.mark.parametrize(("free", "is_short"), [(80, False), (22, True), (16, True), (0, True)])
+def test_a_short_disk_loses_only_the_files_that_a_stored_list_has(
+    pod, new_pod, store, roomy_node, is_at_fault, free, is_short
 ):
-    monkeypatch.setattr(rescue, "_PATIENCE", 0)
-    pod.write({"outputs/saved": os.urandom(MIB)})
+    pod.write({"outputs/saved": os.urandom(MIB), "outputs/replaced": os.urandom(2 * MIB)})
     pod.wait(20)
-    pod.write({"outputs/large": os.urandom(4 * MIB), "outputs/small": "1"})
+    pod.write({"outputs/replaced": os.urandom(2 * MIB), "outputs/large": os.urandom(4 * MIB)})
+    written = pod.files()
     pod.hand_over()
     if is_at_fault:
         (pod.spool.place / "stop").touch()
-    roomy_node.free = free * 2**30 - 2 * MIB
+    roomy_node.free = free * 2**30
     store.fail(AWAY)
     keep(pod.node, store)
+    assert pod.files() == written
+    store.fail(FULL, "PUT")
+    keep(pod.node, store)
+    assert written.keys() - pod.files().keys() == ({"outputs/saved"} if is_short else set())
     store.fail(None)
-    notes = read_notes(keep(pod.node, store))
-    assert {"outputs/saved", "outputs/small"} <= new_pod().files().keys()
-    assert ("outputs/large" in stored(store).lost) == any(note.is_lost for note in notes) == is_lost
+    assert not keep(pod.node, store) and status(store) == ["FINISHED"] and new_pod().files() == written
+
+
+def test_a_file_whose_packs_are_in_no_stored_list_stays(pod, store, roomy_node):
+    def refuse_lists(method, path):
+        if method == "PUT" and path.endswith(".json.gz"):
+            raise AWAY
+
+    pod.write({"outputs/model": os.urandom(4 * MIB)})
+    written = pod.files()
+    pod.hand_over()
+    roomy_node.free = 0
+    store.before = refuse_lists
+    keep(pod.node, store)
+    assert store.size == 4 * MIB and pod.files() == written
+
+
+def test_files_are_given_up_on_a_full_disk_and_without_mlflow(pod, store, monkeypatch):
+    def write_unless_full(*words, write=handover.write_file):
+        if pod.top.exists():
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        write(*words)
+
+    pod.write({"outputs/model": os.urandom(2 * MIB), "../ray_results/model": "1"})
+    pod.hand_over()
+    monkeypatch.setattr(handover, "write_file", write_unless_full)
+    store.fail(AWAY)
+    api = keep(pod.node, store)
+    ask_to_discard(api, "pod-1")
+    (note,) = read_notes(keep(pod.node, store, api))
+    assert note.is_lost and note.why == DISCARDED and not contents(pod.top.parent)
+    store.fail(None)
+    assert read_notes(keep(pod.node, store, api))[0].is_lost and status(store) == ["FAILED"]
+
+
+def test_a_folder_with_a_damaged_origin_is_never_deleted(pod, store):
+    pod.write({"outputs/model": "1"})
+    pod.hand_over()
+    (pod.spool.place / "origin.json").write_text("")
+    stray = pod.node / "runs/never-started"
+    (stray / "work").mkdir(parents=True)
+    os.utime(stray, (0, 0))
+    age(pod, 400)
+    keep(pod.node, store)
+    assert pod.files() and not stray.exists()
+
+
+def test_a_damaged_pack_of_a_pod_without_a_folder_costs_only_its_own_file(new_pod, store):
+    pod = new_pod(folder_stays=False)
+    store.fail(AWAY)
+    pod.write({"outputs/large": os.urandom(2 * MIB), "outputs/small": "1"})
+    pod.finish()
+    pod.spool.close()
+    max(pod.spool.place.glob("packs/*"), key=os.path.getsize).write_text("")
+    store.fail(None)
+    assert read_notes(keep(pod.node, store))[0].is_lost and new_pod().files() == {"outputs/small": "1"}
+
+
+def test_an_unreadable_file_stays_without_holding_up_a_restart(pod, new_pod, store, monkeypatch):
+    def open_readable(path, open_any=left_folder.open_for_reading):
+        if path.resolve().name == "closed":
+            raise OSError(errno.EACCES, os.strerror(errno.EACCES))
+        return open_any(path)
+
+    pod.write({"outputs/closed": "1", "outputs/open": "2"})
+    pod.hand_over()
+    monkeypatch.setattr(left_folder, "open_for_reading", open_readable)
+    api = keep(pod.node, store, keep(pod.node, store))
+    (note,) = read_notes(api)
+    assert "'outputs/closed' is unreadable" in note.why and note.is_aside and not note.is_lost
+    assert "outputs/closed" in pod.files() and new_pod().files() == {"outputs/open": "2"}
+    assert status(store) == ["FAILED"]
 
 
 def test_a_power_cut_that_damages_packs_and_files_loses_only_those_files(pod, new_pod, store):
@@ -189,13 +257,58 @@ def test_files_that_the_keeper_cannot_read_stay(pod, store):
     assert "cannot read" in keep(pod.node, store).notes()[0]["why"] and pod.files()
 
 
-def test_a_node_that_returns_late_replaces_nothing(pod, new_pod, store):
+@pytest.mark.parametrize("folder_stays", [True, False])
+def test_the_files_of_a_node_that_returns_late_are_a_snapshot_that_no_restart_takes(new_pod, store, folder_stays):
+    pod = new_pod(folder_stays=folder_stays)
+    store.fail(AWAY)
     pod.write({"outputs/a": "1"})
-    pod.hand_over(Ending.INTERRUPTED)
+    pod.finish(Ending.INTERRUPTED)
+    pod.spool.end_file.write_text('["KILLED", null]')
+    pod.spool.close()
+    store.fail(None)
     later = new_pod()
     later.write({"outputs/a": "2"})
     later.wait(20)
-    assert not keep(pod.node, store) and new_pod().files() == {"outputs/a": "2"}
+    assert not keep(pod.node, store) and not status(store)
+    later.finish()
+    assert late_files(store) == [{"outputs/a": "1"}] and new_pod().files() == {"outputs/a": "2"}
+
+
+@pytest.mark.parametrize("by", ["the keeper", "the pod"])
+def test_files_that_arrive_while_the_next_pod_restores_are_late_too(pod, new_pod, store, by):
+    pod.write({"outputs/a": "1"})
+    later = new_pod(takes_over=True)
+    if by == "the pod":
+        assert "taken over" in pod.finish(Ending.INTERRUPTED)
+        pod.spool.close()
+    else:
+        pod.hand_over(Ending.INTERRUPTED)
+    keep(pod.node, store)
+    later.write({"outputs/a": "2"})
+    later.finish()
+    assert late_files(store) == [{"outputs/a": "1"}]
+
+
+def test_late_files_wait_for_room_without_holding_up_a_restart(pod, new_pod, store):
+    pod.write({"outputs/a": os.urandom(4 * MIB)})
+    pod.hand_over(Ending.INTERRUPTED)
+    new_pod(takes_over=True)
+    store.quota = 2 * MIB
+    api = keep(pod.node, store)
+    (note,) = read_notes(api)
+    assert note.is_aside and note.lacks_room and pod.files()
+    ask_to_discard(api, "pod-1")
+    assert not keep(pod.node, store, api) and not pod.top.exists()
+
+
+def test_a_late_node_with_nothing_new_adds_no_snapshot(pod, new_pod, store):
+    pod.write({"outputs/a": "1"})
+    pod.wait(20)
+    pod.spool.close()
+    later = new_pod(takes_over=True)
+    later.write({"outputs/b": "2"})
+    later.wait(20)
+    assert not keep(pod.node, store) and late_files(store) == []
 
 
 def test_a_link_to_the_pods_tmp_is_followed_by_the_keeper(new_pod, store, tmp_path):

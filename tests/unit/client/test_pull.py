@@ -8,7 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, Pod, StandInApi, contents
+from stand_in_store import ARTIFACTS, AWAY, Pod, StandInApi, contents, keep
 
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.tree import read_tree
@@ -28,9 +28,10 @@ def pulled(write, store, monkeypatch):
     code.store(store, "1", print)
     store[f"{ARTIFACTS}/mlops.json"] = json.dumps({"command": [], "code": code.path_in("1")}).encode()
 
-    def run(kind="run", overwrite=False):
+    def run(kind="run", overwrite=False, **choices):
         about = SimpleNamespace(id="a1", kind=kind, artifacts=ARTIFACTS, has_ended=True)
-        return pull(SimpleNamespace(tracking=store, api=StandInApi()), about, None, Path(), overwrite=overwrite)
+        session = SimpleNamespace(tracking=store, api=StandInApi())
+        return pull(session, about, None, Path(), overwrite=overwrite, **choices)
 
     return run
 
@@ -161,3 +162,33 @@ def test_the_summary_has_the_whole_path_of_a_single_file(store, tmp_path):
     pod.write({"outputs/models/best.pt": "1"})
     pod.finish()
     assert "(1 B): models/best.pt." in Kept(SimpleNamespace(id="a1"), last_snapshots(store, ARTIFACTS)).summary()
+
+
+@pytest.mark.parametrize(("kind", "saved", "own"), [("run", "outputs", "outputs/a1/a"), ("notebook", ".", "outputs/a")])
+def test_the_files_of_the_home_folder_go_below_the_outputs_of_their_run(pulled, new_pod, kind, saved, own):
+    before = files()
+    pod = new_pod(saved=saved)
+    pod.write({"outputs/a": "1", "../ray_results/model.pt": "2", "../ray_results/last": Path("model.pt")})
+    pod.finish()
+    pulled(kind)
+    home = "outputs/a1/home-files/ray_results"
+    assert files() == before | {own: "1", f"{home}/model.pt": "2", f"{home}/last": Path("model.pt")}
+
+
+def test_a_result_that_has_the_name_of_the_home_folder_keeps_it(pulled, pod):
+    pod.write({"outputs/home-files/a": "1", "../a": "2"})
+    pod.finish()
+    pulled()
+    assert contents(Path("outputs/a1")) == {"home-files/a": "1", "_home-files/a": "2"}
+
+
+def test_a_late_snapshot_is_named_and_goes_into_a_folder_of_its_own(pulled, pod, new_pod, store):
+    pod.write({"outputs/a": "late"})
+    pod.hand_over()
+    later = new_pod(takes_over=True)
+    later.write({"outputs/a": "last"})
+    later.finish()
+    keep(pod.node, store)
+    name = pulled().notices[0].rpartition("--snapshot ")[2]
+    assert pulled(snapshot=name).problem is None
+    assert contents(Path("outputs")) == {"a1/a": "last", f"a1-{name}/a": "late"}

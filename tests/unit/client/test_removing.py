@@ -1,11 +1,13 @@
 """`mlops rm`, `--keep-last`, and how sweeps and schedules wait for last files, on a platform in memory."""
 
 import json
+import os
 import time
 from dataclasses import asdict, replace
 
 import pytest
 from stand_in_platform import SETTINGS
+from stand_in_store import AWAY, Pod
 from test_launching import NIGHTLY, PLAIN, _pods, end, next_starter, run_starter, runs_under_way, scheduled  # noqa: F401
 
 from mlflow_programs import MemoryS3
@@ -55,7 +57,35 @@ def has_files(platform, run):
 
 def leave_on_node(platform, run, why, age=0):
     origin = notes.Origin.of(asdict(run) | {"pod": run.id, "node": "w1", "rank": 0, "generation": 1, "logs": ""})
-    notes.write_note(platform.kubernetes, notes.Note(origin, why, time.time() - age, time.time() + 3600))
+    notes.write_note(platform.kubernetes, notes.Note(origin, why, time.time() - age, has_ended=True))
+
+
+def test_the_files_of_a_dead_node_wait_for_ever_and_can_be_given_up_without_mlflow(platform, client):
+    end_runs(platform)
+    run = client.run(["true"], PLAIN)
+    leave_on_node(platform, run, notes.STORE_IS_FULL, age=400 * 86400)
+    platform.mlflow.fail(AWAY)
+    waiting = client.get(run.id)
+    assert waiting.state == "saving" and "stopped reporting" in waiting.remedy and "--unsaved" in waiting.remedy
+    assert mlops(["rm", run.id, "--unsaved", "--yes"]) == 0
+    assert client.get(run.id).state == "failed"
+
+
+def test_a_late_snapshot_cannot_be_resumed_and_goes_with_the_files_of_its_run(platform, client, store, tmp_path):
+    end_runs(platform)
+    run = client.run(["true"], PLAIN)
+    name = "late-20270101-000000"
+    pod = Pod(tmp_path / "pod", store, artifacts=f"{run.artifacts}/snapshots/{name}")
+    pod.write({"outputs/large": os.urandom(2**21), "outputs/small": "1"})
+    pod.finish()
+    platform.mlflow.update(store)
+    assert [(one.name, one.is_late) for one in client.files(run).snapshots] == [(name, True)]
+    with pytest.raises(InfraError, match="cannot be resumed"):
+        client.run(resume=run.id, snapshot=name)
+    assert client.remove_files(run, ["large"]).freed_bytes == 2**21
+    assert [file.path for file in client.files(run, snapshot=name).files] == ["small"]
+    client.remove_files(run)
+    assert not [path for path in platform.mlflow if name in path]
 
 
 def test_rm_asks_and_afterwards_pull_and_resume_say_why_files_are_missing(platform, client):

@@ -15,11 +15,14 @@ from stored_runs import commit
 
 from mlops_infra.client import main
 from mlops_infra.client.api import InfraError, Options
+from mlops_infra.client.base.failures import explained
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.runs import follow, runs, staging
 from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, RESULT, Result
-from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, Note, Origin, remove_note, write_note
+from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, Note, Origin, obstacle, remove_note, write_note
+from mlops_infra.pod.common.store_room import StoreRoom
 from mlops_infra.pod.common.tracking import LOG_PART
+from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots import packs
 from mlops_infra.pod.snapshots.generations import LAST_ROUND, generation_of
 from mlops_infra.pod.snapshots.history import borrowed_to_bytes
@@ -199,7 +202,7 @@ def test_the_tail_of_a_log_needs_only_its_last_parts(platform, client, run, fetc
 def leave_note(platform, run, why, age=0):
     known = {name: getattr(run, name) for name in Origin.__annotations__ if hasattr(run, name)}
     origin = Origin(**known | {"node": "worker"}, pod="pod", rank=0, generation=1, logs="")
-    write_note(platform.kubernetes, Note(origin, why, time.time() - age, time.time() + 86400))
+    write_note(platform.kubernetes, Note(origin, why, time.time() - age, has_ended=True))
 
 
 def test_files_that_wait_for_room_end_each_command_with_the_remedies(platform, client, run, capsys):
@@ -212,6 +215,14 @@ def test_files_that_wait_for_room_end_each_command_with_the_remedies(platform, c
         client.wait(run)
     assert client.get(run).state == "saving"
     assert main.run(["logs", "-f", ended(platform, run, 7).id]) == 7
+
+
+def test_nobody_is_told_to_delete_results_while_other_files_fill_the_disk(platform, client, run):
+    refusal = RequestError("", 400, StoreRoom(disk="gpu-1", deleting_helps=False).refusal)
+    leave_note(platform, run, obstacle(refusal))
+    waiting = client.get(run)
+    assert "disk is full" in waiting.reason and "will not help" in waiting.remedy and "usage" not in waiting.remedy
+    assert "gpu-1 is full" in explained(refusal).brief and "will not help" in explained(refusal).remedy
 
 
 @pytest.mark.parametrize("command", ["logs -f", "stop", "pull", "run -d --resume"])

@@ -113,7 +113,7 @@ def _read(now: Situation, node: str, *, responds: bool) -> list[Waiting] | None:
     if responds:
         probes = {**probes, node: frozenset({FOLDERS})}
     seen = now.platform.look({**probes, API: frozenset({NOTES})})
-    notes = noted(seen.api, time.time())
+    notes = noted(seen.api)
     if responds:
         return on_disk(node, seen.of(node), notes or ())
     return None if notes is None else [files for files in notes if files.node == node]

@@ -7,6 +7,8 @@ from contextlib import contextmanager
 
 from mlops_infra.client.base.login import NEW_GRANT
 from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.pod.common.notes import how_to_free_room, why_full
+from mlops_infra.pod.common.store_room import StoreRoom
 from mlops_infra.pod.common.web import RequestError
 
 
@@ -30,6 +32,9 @@ def explained(error: Exception) -> InfraError | None:
     if "CERTIFICATE_VERIFY_FAILED" in error.message:
         remedy = "If your site has its own CA: mlops login FILE --ca CA-FILE"
         return InfraError(f"The certificate of {error.url} is not trusted", details=error.message, remedy=remedy)
+    if (room := StoreRoom.of_refusal(error.message)).disk:
+        remedy = how_to_free_room(why_full(room))
+        return InfraError(f"The disk of {room.disk} is full, so nothing can be stored", remedy=remedy)
     if "store is full" in error.message:
         remedy = "Ask your administrator to run `mlops-infra ml status`, and try again when there is free space."
         return InfraError("The object store is full", details=error.message, remedy=remedy)

@@ -116,7 +116,7 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
 
 
 def _tell_what_is_kept(session: Session, screen: Screen, kept: Kept, *, has_named_loss: bool) -> None:
-    for text in (kept.summary(), kept.left_out(), "" if has_named_loss else kept.loss()):
+    for text in (kept.summary(), kept.left_out(), kept.about_late_files(), "" if has_named_loss else kept.loss()):
         if text:
             screen.say(text)
     with suppress(RequestError):

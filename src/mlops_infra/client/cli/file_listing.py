@@ -21,6 +21,8 @@ def show_listing(screen: Screen, id_: str, listing: Listing) -> None:
             notes.append("listed above")
         if not snapshot.is_whole:
             notes.append("lacks some nodes, and cannot be resumed")
+        if snapshot.is_late:
+            notes.append("from a node that returned after the restart; cannot be resumed")
         snapshots.append((snapshot.name, str(snapshot.files), size_text(snapshot.size), "; ".join(notes)))
     parts = ["\n".join(table(rows, style_for(sys.stdout))) for rows in (files, snapshots) if len(rows) > 1]
     screen.answer(asdict(listing), "\n\n".join(parts) or f"{id_} has saved no files.")

@@ -16,6 +16,7 @@ from mlops_infra.client.project.home_paths import paths_with_tilde
 from mlops_infra.client.project.laptop_paths import local_paths_in
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
+from mlops_infra.pod.common.secret_files import SETTINGS_TAG
 
 _OF_THE_PLATFORM = re.compile(
     r"MLOPS_(RUN|POD|HOME|NAMESPACE|INSIDE)|MLFLOW_(TRACKING_\w+|REGISTRY_URI|RUN_ID|EXPERIMENT_ID|WORKSPACE)"
@@ -30,6 +31,8 @@ _OF_ANOTHER_STORE = re.compile(r"AWS_(ACCESS_KEY_ID|ENDPOINT_URL\w*|BEARER_TOKEN
 _PLANNED_WITH = ("MLFLOW_EXPERIMENT_NAME", "PYTHONPATH")
 """These decide a run's experiment and its imports, so they have to be in its recipe."""
 _LOCAL_SERVER = re.compile(r"(//|@)(localhost|127\.0\.0\.1)\b")
+_NAME_OF_A_CREDENTIAL = re.compile(r"KEY|TOKEN(?!IZER)|SECRET|PASS|PWD?\b|CREDENTIAL|AUTH|COOKIE|\bPAT\b|_PAT\b", re.I)
+_VALUE_OF_A_CREDENTIAL = re.compile(r"://[^/\s]*@|[A-Za-z0-9]{20}|(?i:password|pwd|token|key|sig)=")
 
 
 @dataclass(frozen=True)
@@ -47,6 +50,15 @@ class EnvFiles:
         env = {name: value for name, value in options.env.items() if name not in self.secrets}
         secrets = list(dict.fromkeys([*options.secrets, *sorted(self.secrets)]))
         return replace(options, env={**env, **self.variables}, secrets=secrets)
+
+    def tags(self) -> dict[str, str]:
+        """Returns the tag that names the ordinary settings, so that a result is not withheld for a model's name."""
+        settings = [
+            name
+            for name, value in sorted(self.secrets.items())
+            if not _NAME_OF_A_CREDENTIAL.search(name) and not _VALUE_OF_A_CREDENTIAL.search(value)
+        ]
+        return {SETTINGS_TAG: ",".join(settings)} if settings else {}
 
     def secrets_for_repeating(self, names: list[str], say: Callable[[str], None]) -> Mapping[str, str]:
         """Returns the secrets for a run that repeats one with secrets of these names."""

@@ -1,4 +1,4 @@
-"""The paths with `~` in a text. A run has a home folder too, but it starts empty and is not saved."""
+"""The paths with `~` in a text. A run has a home folder too, but it starts empty."""
 
 from __future__ import annotations
 
@@ -15,10 +15,6 @@ _HOME = r"""(?:\w+\.)*(?:Path\.home\(\)|expanduser\(["']~["']\)|environ\[["']HOM
 _JOINED = re.compile(rf"""(?:{_HOME}(?=\s*[/+])|join\(\s*{_HOME})((?:\s*[/+,]\s*["'][\w./-]+["'])+)""")
 _FILLS = re.compile(r"(?i)download|mkdir|makedirs|\b(wget|curl)\b")
 _NAME = re.compile(r"""add_argument\(.*?["']--([\w-]+)|^\s*(?:export +|self\.)?(\w+)\s*[:=]""")
-_RESULTS = re.compile(
-    r"(?i)(?<![a-z])((log|out|output|result|checkpoint|ckpt|save|work)s?[_-]?dir|logs?|out|outputs?|results?"
-    r"|checkpoints?|ckpts?|runs)(?![a-z])"
-)
 
 
 def paths_with_tilde(text: str) -> Iterator[tuple[re.Match[str], Path]]:
@@ -30,7 +26,7 @@ def paths_with_tilde(text: str) -> Iterator[tuple[re.Match[str], Path]]:
 
 
 def missed_paths(text: str) -> dict[str, Path]:
-    """Returns, by their spelling, those that have files here which the text does not fetch, or that get results."""
+    """Returns, by their spelling, those that have files here which the text does not fetch."""
     text = _JOINED.sub(_with_tilde, text)
     if not _UNEXPANDED.search(text):
         return {}
@@ -40,7 +36,7 @@ def missed_paths(text: str) -> dict[str, Path]:
     for statement in statements:
         for found, path in paths_with_tilde(statement):
             is_filled = any(map(path.is_relative_to, filled))
-            if (os.path.lexists(path) and not is_filled) or _is_for_results(statement, found):
+            if os.path.lexists(path) and not is_filled:
                 missed[found[0]] = path
     return missed
 
@@ -66,9 +62,3 @@ def _filled_by(statements: list[str]) -> list[Path]:
         if statement in filling or (named and (named[1] or named[2]).replace("-", "_") in words):
             filled += (path for _, path in paths_with_tilde(statement))
     return filled
-
-
-def _is_for_results(statement: str, found: re.Match[str]) -> bool:
-    """Whether the path, or the option or variable before it, has a name such as `logs`."""
-    before = re.findall(r"[\w-]+", re.sub(r"default|[\w.]+\(", "", statement[: found.start()]))
-    return bool(_RESULTS.search(" ".join([*before[-1:], found[1]])))

@@ -30,7 +30,7 @@ def notices_about_paths(tree: Tree, recipe: Recipe) -> Iterator[str]:
         for written, path in (found | missed_paths(text)).items():
             # Of an image that was built for the same user name, only what is here too is likely to be a mistake.
             if not recipe.image or os.path.lexists(path) or written not in found:
-                notices.setdefault(path, f"{place} names {written}, {_problem(tree, written, path)}")
+                notices.setdefault(path, f"{place} names {written}, {_problem(tree, path)}")
     yield from list(notices.values())[:_MOST]
     for word in recipe.command:
         written = word.rpartition("=")[2]
@@ -71,10 +71,8 @@ def _without_replaced_defaults(text: str, calls: Sequence[Call]) -> str:
     return "\n".join(kept)
 
 
-def _problem(tree: Tree, written: str, path: Path) -> str:
+def _problem(tree: Tree, path: Path) -> str:
     if path.is_relative_to(tree.root) or path.is_relative_to(Path.home()):
-        if written.startswith(("~", "$")) and not os.path.lexists(path) and not path.is_relative_to(tree.root):
-            return f"but a run's home folder is not saved. {_way_to_save(path.relative_to(Path.home()))}"
         return f"a path of this machine. {_remedy(tree, path)}"
     below_home = Path(*path.parts[3:])
     return (

@@ -19,22 +19,12 @@ from mlops_infra.client.project.ignore_files import patterns_from_the_top, read_
 from mlops_infra.client.project.tree_files import Files, Part
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.environment import CODE, SENT_FILES
+from mlops_infra.pod.common.secret_files import SECRET_NAME, SECRET_TEXTS, has_secret_text
 from mlops_infra.pod.common.text import size_text
 
 LARGEST = 2 * 2**30
 _GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", ".pixi/", "mlruns/")
-_SECRET_NAME = re.compile(
-    r"(^|/)(\.env(\.(?!example$|sample$|template$)[^/]+)?|[^/]+\.(env|kubeconfig|p12|pfx|ppk)|\.envrc|[._]netrc|\.pypirc"
-    r"|\.git-credentials|kaggle\.json|\.(ssh|aws|kube|gnupg|mlops-infra)/.*)$",
-    re.IGNORECASE,
-)
-_SECRET_TEXTS = (
-    rb"PRIVATE KEY( BLOCK)?-----(\s|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type)",
-    rb"client-key-data\W+[A-Za-z0-9+/]{40}",
-    rb"MLFLOW_TRACKING_PASSWORD\W+[0-9a-f]{48}",
-    rb"AGE-SECRET-KEY-1[A-Z0-9]{50}",
-)
-_SECRET_TEXTS_ID = str(zlib.crc32(b"|".join(_SECRET_TEXTS)))
+_SECRET_TEXTS_ID = str(zlib.crc32(b"|".join(SECRET_TEXTS)))
 """What is remembered about a file holds only for these patterns."""
 _SEARCHED = 32 * 2**20
 
@@ -133,13 +123,13 @@ def _why_left_out(tree: Tree, name: str, listed: Mapping[str, os.stat_result]) -
         # The parts overlap by more than a secret's beginning.
         parts = (Part(name, start, min(_SEARCHED + 1024, size - start)) for start in range(0, size, _SEARCHED))
         has_secret = any(tree.files.remembered(_SECRET_TEXTS_ID, [part], _has_secret) for part in parts)
-    return "it may hold secrets" if has_secret or _SECRET_NAME.search(name) else ""
+    return "it may hold secrets" if has_secret or SECRET_NAME.search(name) else ""
 
 
 def _has_secret(content: bytes) -> bool:
     if is_wide(content):
         content += decode_leniently(content).encode()
-    return any(re.search(pattern, content) for pattern in _SECRET_TEXTS)
+    return has_secret_text(content)
 
 
 def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:

@@ -151,7 +151,7 @@ class Follower:
         noted = with_notes(self.run, notes)
         if noted.state != "saving":
             return noted
-        waiting = [note for note in notes[noted.id] if not note.has_expired(time.time())]
+        waiting = [note for note in notes[noted.id] if not note.is_lost]
         if any(map(needs_somebody, waiting)):
             return replace(noted, exit_code=self.run.exit_code or int(ExitCode.FAILED))
         if silent := [note.origin.node for note in waiting if is_silent(note)]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import posixpath
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,7 +31,16 @@ from mlops_infra.pod.snapshots.packs import (
     set_time_and_mode,
 )
 from mlops_infra.pod.snapshots.restore import fetch_code, fetch_entries
-from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, FormatError, stored_name
+from mlops_infra.pod.snapshots.snapshot import (
+    FILE,
+    FOLDER,
+    LINK,
+    Entry,
+    FormatError,
+    is_inside,
+    shown_home,
+    stored_name,
+)
 
 _MOST_SNAPSHOTS = 3
 """How many snapshots a pull tries, if the run replaces each of them meanwhile."""
@@ -60,23 +70,35 @@ def pull(
     # Before the snapshot is read: a node's keeper removes its note after it has committed.
     notes = [] if snapshot else notes_by_run(session).get(run.id, [])
     kept = Kept.of(session, run, snapshot)
+    is_into_project = to is None and run.kind == "notebook" and not snapshot
     try:
-        entries = chosen_entries(session, kept, paths)
+        entries = _entries_to_pull(session, kept, paths, is_into_project=is_into_project)
     except InfraError as error:
         raise unsaved_error(run, notes, "") or error from None  # The path may be among the unsaved files.
     if not entries:
         return Pulled([], kept.notices(), unsaved_error(run, notes, kept.loss()))
     if to is None:
-        to = root_of(here.resolve()) if run.kind == "notebook" and not snapshot else here / "outputs" / _label(kept)
+        to = root_of(here.resolve()) if is_into_project else here / "outputs" / _label(kept)
     _refuse_obstacles(run, entries, to)
     with staging(run.id, to, say) as staged:
-        transfer = _Transfer(session, kept, entries, staged, to, overwrite)
+        transfer = _Transfer(session, kept, entries, staged, to, overwrite, is_into_project)
         transfer.download(paths, snapshot, progress_reporter(say))
         files = transfer.put_in_place()
     loss = transfer.kept.loss()
     if transfer.damaged:
         loss = f"these files are damaged or missing in the store: {some_of(sorted(transfer.damaged))}"
     return Pulled(files, transfer.kept.notices(), unsaved_error(run, notes, loss))
+
+
+def _entries_to_pull(session: Session, kept: Kept, paths: Sequence[str], *, is_into_project: bool) -> dict[str, Entry]:
+    """Returns the chosen entries. The files of a notebook's home folder go below outputs/ID, like those of a run."""
+    entries = chosen_entries(session, kept, paths)
+    if not (is_into_project and kept.saved):
+        return entries
+    notebook = kept.saved[0].snapshot
+    home_files = shown_home(notebook)
+    outputs = posixpath.normpath(f"{notebook.folder}/outputs/{kept.run.id}")
+    return {f"{outputs}/{name}" if is_inside(name, home_files) else name: entry for name, entry in entries.items()}
 
 
 @dataclass
@@ -89,6 +111,7 @@ class _Transfer:
     staged: Path
     folder: Path
     overwrite: bool
+    is_into_project: bool
     unchanged: set[str] = field(default_factory=set)
     """The files that an earlier pull has brought, and that are the same on both sides."""
     damaged: list[str] = field(default_factory=list)
@@ -104,7 +127,7 @@ class _Transfer:
             if newer is None:
                 return
             self.kept = newer
-            self.entries = chosen_entries(self.session, newer, paths)
+            self.entries = _entries_to_pull(self.session, newer, paths, is_into_project=self.is_into_project)
             self.damaged = []
             _refuse_obstacles(run, self.entries, self.folder)
         raise InfraError(

@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, notes_by_run, run_in_mlflow
+from mlops_infra.client.runs.runs import Run, is_silent, notes_by_run, run_in_mlflow
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.job import PARENT_TAG
-from mlops_infra.pod.common.notes import Note, ask_to_discard
+from mlops_infra.pod.common.notes import DISCARDED, Note, ask_to_discard, write_note
 from mlops_infra.pod.common.removal import (
     IS_NEEDED,
     PARTLY_REMOVED,
@@ -141,7 +141,7 @@ def waiting_files(session: Session, run: Run) -> list[Note]:
     if run.kind == "sweep":
         ids = {tags_of(found).get("mlops.id", "") for found in runs_tagged(session.tracking, PARENT_TAG, run.id)}
     notes = [note for id_, found in notes_by_run(session).items() if id_ in ids for note in found]
-    if waiting := [note for note in notes if note.until and not note.has_expired(time.time())]:
+    if waiting := [note for note in notes if not note.is_lost]:
         return waiting
     raise InfraError(f"No files of {run.id} wait on a node", remedy=f"To remove its saved files: mlops rm {run.id}")
 
@@ -150,6 +150,9 @@ def give_up(session: Session, notes: Sequence[Note]) -> list[str]:
     """Has the nodes save what fits, and delete the rest. Returns their names."""
     for note in notes:
         ask_to_discard(session.api, note.origin.pod)
+        # A node that never returns must not keep the run from ending.
+        if is_silent(note):
+            write_note(session.api, replace(note, why=DISCARDED, time=time.time(), is_lost=True))
     return sorted({note.origin.node for note in notes})
 
 

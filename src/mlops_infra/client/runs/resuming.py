@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -37,7 +36,7 @@ def wait_for_last_files(session: Session, run: Run, say: Callable[[str], None]) 
         remedy = f"Wait for it with `mlops logs -f {run.id}`, or stop it with `mlops stop {run.id}`."
         raise InfraError(f"{run.id} has not ended, so its files still change", remedy=remedy)
     wait_until_saved(session, [run], say)
-    notes = [note for note in notes_by_run(session).get(run.id, ()) if not note.has_expired(time.time())]
+    notes = [note for note in notes_by_run(session).get(run.id, ()) if not (note.is_lost or note.is_aside)]
     if error := unsaved_error(run, notes, ""):
         raise error
 
@@ -46,6 +45,11 @@ def starting_point(session: Session, run: Run, recipe: Recipe, snapshot: str, sa
     """Returns where the files of an ended run with this recipe are. Raises InfraError if it has none to resume from."""
     check_not_removed(session, run.id, run.artifacts, say)
     kept = Kept.of(session, run, snapshot)
+    if kept.is_late:
+        raise InfraError(
+            f"The snapshot {kept.name} of {run.id} cannot be resumed, because its node has returned too late",
+            remedy=f"Fetch it with `mlops pull {run.id} --snapshot {kept.name}`, or choose another from its --list.",
+        )
     if not kept.is_whole:
         raise InfraError(
             f"The snapshot {kept.name} of {run.id} cannot be resumed, because it lacks the files of some nodes",

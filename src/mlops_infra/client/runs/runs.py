@@ -20,6 +20,7 @@ from mlops_infra.client.runs.missing_model import NOT_FOUND, missing_model_error
 from mlops_infra.client.runs.mount_failures import mount_failures
 from mlops_infra.client.runs.run_load import load_fields
 from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
 from mlops_infra.pod.common.contract import ABOUT, ORDER, WITH_PROGRAM, Result
@@ -36,12 +37,13 @@ from mlops_infra.pod.common.job import (
     is_final,
     why_stopped_as_idle,
 )
-from mlops_infra.pod.common.notes import Note, read_notes
+from mlops_infra.pod.common.notes import OTHERS_FILL_DISK, Note, how_to_free_room, read_notes
 from mlops_infra.pod.common.text import span_text
 from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, experiment_ids, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
+from mlops_infra.pod.jobs.last_files import needs_somebody
 from mlops_infra.pod.jobs.objects import GRACE
 from mlops_infra.pod.jobs.sweep import PROGRESS
 
@@ -157,21 +159,26 @@ def notes_by_run(session: Session) -> dict[str, list[Note]]:
     return found
 
 
-def most_pressing(notes: Sequence[Note], now: float) -> Note:
+def most_pressing(notes: Sequence[Note]) -> Note:
     """Returns the note about which the user can do most."""
-    return min(notes, key=lambda note: (note.has_expired(now), not note.lacks_room, not note.why))
+    return min(notes, key=lambda note: (note.is_lost, not note.lacks_room, not note.why))
 
 
 def remedy_for(note: Note) -> str:
     """Returns what to do about files that still wait on their node."""
+    id_ = note.origin.id
     if is_silent(note):
-        return f"{note.origin.node} has stopped reporting. Ask your administrator to run `mlops-infra doctor`."
-    if not note.lacks_room:
+        remedy = f"{note.origin.node} has stopped reporting. Ask your administrator to run `mlops-infra doctor`."
+    elif note.lacks_room:
+        remedy = f"They are saved once there is space. {how_to_free_room(note.why)}"
+        if note.has_ended and note.why != OTHERS_FILL_DISK:
+            remedy += f" `mlops rm {id_} PATH` frees an earlier checkpoint of this run."
+    elif needs_somebody(note):
+        remedy = f"Your administrator can copy them from {note.origin.node}: `mlops-infra doctor` names their pod."
+    else:
         return "`mlops ps` lists it until they are saved."
-    remedy = "They are saved once there is space: `mlops usage` lists the largest runs, and `mlops rm ID` frees theirs."
-    if note.until:
-        remedy += f" `mlops rm {note.origin.id} PATH` frees an earlier checkpoint of this run."
-        remedy += f" To discard them: mlops rm {note.origin.id} --unsaved"
+    if note.has_ended or is_silent(note):
+        remedy += f" To discard them: mlops rm {id_} --unsaved"
     return remedy
 
 
@@ -180,11 +187,11 @@ def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
     now = time.time()
     if not (own := notes.get(run.id)):
         return run
-    note = most_pressing(own, now)
+    note = most_pressing(own)
     if not run.has_ended:
-        is_news = note.why and not note.has_expired(now) and run.state == "running"
+        is_news = note.why and not note.is_lost and run.state == "running"
         return replace(run, reason=note.text(now)) if is_news else run
-    if not note.has_expired(now):
+    if not note.is_lost:
         remedy = remedy_for(note) if note.why or is_silent(note) else ""
         return replace(run, state="saving", gpus=0, exit_code=None, reason=note.text(now), remedy=remedy)
     if run.state == "finished":
@@ -251,6 +258,9 @@ def with_reasons(session: Session, jobs: Sequence[Json], pods: list[Json] | None
     reasons |= mount_failures(session, own)
     needed = {job["metadata"]["name"]: claimed_folders(job["spec"]["template"]) for job in waiting}
     folders = list_folders(session) if any(needed.values()) else []
+    all_nodes = []
+    if any(not pod.node for pod in own):
+        all_nodes = [Node(node) for node in session.items("nodes", namespace="")]
 
     def explained(run: Run) -> Run:
         if run.reason and run.job not in reasons:
@@ -258,7 +268,7 @@ def with_reasons(session: Session, jobs: Sequence[Json], pods: list[Json] | None
         if run.reason and "has given its GPUs back" in reasons[run.job]:
             return replace(run, reason=f"{run.reason}; {reasons[run.job]}")
         why = reasons.get(run.job) or why_not_running(
-            session.namespace, run.job, [pod for pod in own if pod.owner == run.job]
+            session.namespace, run.job, [pod for pod in own if pod.owner == run.job], all_nodes
         )
         # The rest is a command of kubectl, or Kueue's count of the nodes.
         reason = re.split("; if that lasts|: couldn't assign flavors to pod set main: topology", why)[0]
@@ -308,7 +318,7 @@ def find_run(session: Session, name: str) -> Run:
                 raise InfraError(f"{asked} is in another namespace", remedy=f"export MLOPS_NAMESPACE={namespace}")
             return run_of(job)
         # MLflow may be away while files wait on a node.
-        if notes := [note for note in notes_by_run(session).get(name, ()) if not note.has_expired(time.time())]:
+        if notes := [note for note in notes_by_run(session).get(name, ()) if not note.is_lost]:
             return _noted(notes[0])
         if found := _search(session, f"tags.`mlops.id` = '{name}'"):
             return found[0]
@@ -403,8 +413,8 @@ def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str],
 
 
 def is_silent(note: Note) -> bool:
-    """Whether the node keeper has stopped renewing the note of an upload, as when its node is down."""
-    return not note.why and time.time() > note.time + GRACE
+    """Whether nobody renews a note any more, as when its node is down."""
+    return time.time() > note.time + GRACE
 
 
 def _noted(note: Note) -> Run:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
@@ -12,21 +14,34 @@ from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.notes import Note
 from mlops_infra.pod.common.text import size_text, some_of, time_text
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.snapshots.generations import late_names
 from mlops_infra.pod.snapshots.history import Commit, History, Saved
+from mlops_infra.pod.snapshots.home import is_in_home, with_tilde
 from mlops_infra.pod.snapshots.snapshot import FOLDER, FormatError, Stored, shown
 
 
-def named_commits(session: Session, run: Run, *, only_current: bool = False) -> dict[str, Commit]:
-    """Returns a run's snapshots by name, the newest first. Of those of one second, the newest whole one counts."""
-    try:
-        commits = History(session.tracking, run.artifacts).commits(only_current=only_current)
-    except FormatError as error:
-        raise InfraError(f"The files of {run.id} cannot be read: {error}") from None
+def named_commits(session: Session, run: Run) -> dict[str, Commit]:
+    """Returns a run's snapshots by name, the newest first, and then the late ones."""
+    history = History(session.tracking, run.artifacts)
+    with _reading(run):
+        return _by_name(history.commits()) | history.late_commits()
+
+
+def _by_name(commits: list[Commit]) -> dict[str, Commit]:
+    """Of the snapshots of one second, the newest whole one counts."""
     named: dict[str, Commit] = {}
     for commit in commits:
         if commit.name not in named or (commit.is_whole and not named[commit.name].is_whole):
             named[commit.name] = commit
     return named
+
+
+@contextmanager
+def _reading(run: Run) -> Iterator[None]:
+    try:
+        yield
+    except FormatError as error:
+        raise InfraError(f"The files of {run.id} cannot be read: {error}") from None
 
 
 @dataclass(frozen=True)
@@ -40,6 +55,8 @@ class Kept:
     is_whole: bool = True
     is_chosen: bool = False
     """Whether the user has asked for it by its name."""
+    late: Sequence[str] = ()
+    """The names of the run's late snapshots, unless this one is chosen."""
 
     @classmethod
     def of(cls, session: Session, run: Run, snapshot: str = "") -> Kept:
@@ -48,12 +65,19 @@ class Kept:
             commit = named_commits(session, run).get(snapshot)
             if commit is None:
                 raise InfraError(f"{run.id} has no snapshot {snapshot}", remedy=f"mlops pull {run.id} --list")
-        else:
-            commits = named_commits(session, run, only_current=True) or named_commits(session, run)
-            if not commits:
-                return cls(run, [])
-            commit = next(iter(commits.values()))
-        return cls(run, commit.saved, commit.name, commit.generation, commit.is_whole, is_chosen=bool(snapshot))
+            return cls(run, commit.saved, snapshot, commit.generation, commit.is_whole, is_chosen=True)
+        history = History(session.tracking, run.artifacts)
+        with _reading(run):
+            commits = history.commits(only_current=True) or history.commits()
+            late = list(history.late_commits())
+        if not commits:
+            return cls(run, [], late=late)
+        newest = commits[0]
+        return cls(run, newest.saved, newest.name, newest.generation, newest.is_whole, late=late)
+
+    @property
+    def is_late(self) -> bool:
+        return bool(late_names([self.name]))
 
     @property
     def entries(self) -> dict[str, Stored]:
@@ -77,10 +101,18 @@ class Kept:
 
     def notices(self) -> list[str]:
         """Returns what somebody who gets these files should know, except for a loss."""
-        texts = [self._age(), self.left_out()]
+        texts = [self._age(), self.left_out(), self.about_late_files()]
         if self.is_chosen and not self.is_whole:
             texts.append(self._missing_nodes())
         return [text for text in texts if text]
+
+    def about_late_files(self) -> str:
+        if not self.late:
+            return ""
+        return (
+            "a node has returned with files that the run's restart did not get. "
+            f"To fetch them: mlops pull {self.run.id} --snapshot {self.late[0]}"
+        )
 
     def _missing_nodes(self) -> str:
         ranks = some_of(str(copy.rank) for copy in self.saved)
@@ -97,15 +129,19 @@ class Kept:
 
     def left_out(self) -> str:
         """Names what was not kept on purpose."""
-        paths = sorted({path for copy in self.saved for path in copy.snapshot.left_out})
-        return (
-            f"not kept, from outside outputs/: {some_of(paths)}. `mlops logs {self.run.id}` says why." if paths else ""
-        )
+        reasons = {path: why for copy in self.saved for path, why in copy.snapshot.left_out.items()}
+        texts = []
+        if paths := sorted(path for path in reasons if not is_in_home(path)):
+            texts.append(f"not kept, from outside outputs/: {some_of(paths)}. `mlops logs {self.run.id}` says why.")
+        # The node keeper may have found these, after the log had ended.
+        if paths := sorted(filter(is_in_home, reasons)):
+            texts.append(f"not kept: {some_of(f'{with_tilde(path)} ({reasons[path]})' for path in paths)}.")
+        return " ".join(texts)
 
     def loss(self) -> str:
         """Says what an ended run has written that is in no snapshot; nothing if all is."""
         if lost := {path: why for copy in self.saved for path, why in copy.snapshot.lost.items()}:
-            return f"{some_of(sorted(lost))} could not be saved: {next(iter(lost.values()))}"
+            return f"{with_tilde(some_of(sorted(lost)))} could not be saved: {next(iter(lost.values()))}"
         if self.is_chosen:
             return ""
         if not self.is_whole:
@@ -121,9 +157,9 @@ class Kept:
 def unsaved_error(run: Run, notes: list[Note], loss: str) -> InfraError | None:
     """Returns the error for a run whose last files wait on their node or are lost."""
     now = time.time()
-    if unsaved := [note for note in notes if note.why or note.until]:
-        note = most_pressing(unsaved, now)
-        if note.has_expired(now):
+    if unsaved := [note for note in notes if note.why or note.has_ended]:
+        note = most_pressing(unsaved)
+        if note.is_lost:
             return InfraError(f"{run.id}: {note.text(now)}")
         return InfraError(f"{run.id}: {note.text(now)}", remedy=remedy_for(note))
     return InfraError(f"{run.id}: {loss}") if loss else None

@@ -28,12 +28,16 @@ class SavedFile:
 
 @dataclass(frozen=True)
 class SavedSnapshot:
-    """A snapshot that can be chosen by its name. Unless it `is_whole`, it lacks the files of some nodes."""
+    """A snapshot that can be chosen by its name. Unless it `is_whole`, it lacks the files of some nodes.
+
+    One that `is_late` has the files of a node that returned after the run had restarted without them.
+    """
 
     name: str
     files: int
     size: int
     is_whole: bool
+    is_late: bool = False
 
 
 @dataclass(frozen=True)
@@ -51,8 +55,10 @@ def list_files(session: Session, run: Run, paths: Sequence[str], snapshot: str) 
     kept = Kept.of(session, run, snapshot)
     snapshots = []
     for name, commit in named_commits(session, run).items():
-        files = _files_among(chosen_entries(session, Kept(run, commit.saved), ()))
-        snapshots.append(SavedSnapshot(name, len(files), sum(file.size for file in files), commit.is_whole))
+        other = Kept(run, commit.saved, name)
+        files = _files_among(chosen_entries(session, other, ()))
+        size = sum(file.size for file in files)
+        snapshots.append(SavedSnapshot(name, len(files), size, commit.is_whole, other.is_late))
     notices = kept.notices()
     if problem := unsaved_error(run, notes, kept.loss()):
         notices.append(problem.brief)

@@ -27,7 +27,7 @@ done
 FOLDERS = Command("run-folders", _LIST_MARKS, timeout=20)
 """The pods of release 0.4 leave their files in `unsaved`."""
 _ORIGIN = re.compile(r".*?/(?:\.runs/([\w-]+)|([\w-]+)/unsaved)/(\w[\w.-]*)/origin\.json")
-SAVE_THEM = "`mlops ps` shows their team why they wait, and `mlops usage` and `mlops rm` free room"
+SAVE_THEM = "`mlops ps` shows their team why they wait, and how to free room or to give them up"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class Waiting:
         return "".join(filter(str.isprintable, text))  # Any operator can write a note.
 
 
-def noted(api: Facts, now: float) -> list[Waiting] | None:
+def noted(api: Facts, _now: float = 0) -> list[Waiting] | None:
     """Returns what waits on the cluster's nodes according to NOTES, or None if they were not read."""
     maps = api.value(NOTES)
     if maps is None:
@@ -65,7 +65,7 @@ def noted(api: Facts, now: float) -> list[Waiting] | None:
         for one in maps
         if Object(one).name == NOTES_MAP
         for note in read_notes(lambda *_, answer=one: answer)
-        if not note.has_expired(now)
+        if not note.is_lost
     ]
     return [files for files in found if api.value(NODES) is None or files.node in nodes_in(api)]
 

@@ -9,19 +9,24 @@ from dataclasses import asdict, dataclass, fields
 from typing import Any
 
 from mlops_infra.pod.common.contract import NOTES_MAP
+from mlops_infra.pod.common.store_room import ASK_FOR_ROOM, StoreRoom
 from mlops_infra.pod.common.text import time_text
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 
 NOTES = f"configmaps/{NOTES_MAP}"
-KEPT_SECONDS = 7 * 86400
-"""How long files wait on their node after their pod has ended."""
+_FAR_FUTURE = 4102444800
+"""A stored note says with its field `until` whether the pod has ended. Release 0.5 takes it for a deadline."""
 _SILENT = 300
 STORE_IS_FULL = "the object store is full"
 QUOTA_IS_USED_UP = "the team's storage is full"
 SHARE_IS_USED_UP = "one run may take only half of the object store's free room"
-LACKS_ROOM = (STORE_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP)
+DISK_IS_FULL = "the object store's disk is full"
+OTHERS_FILL_DISK = "the object store's disk is full of other files"
+FULL_STORE = (STORE_IS_FULL, DISK_IS_FULL, OTHERS_FILL_DISK)
+LACKS_ROOM = (*FULL_STORE, QUOTA_IS_USED_UP, SHARE_IS_USED_UP)
 LOGIN_IS_REFUSED = "the grant has expired or was revoked"
+DISCARDED = "`mlops rm --unsaved` has given them up"
 
 
 class NoRoomError(RequestError):
@@ -66,29 +71,42 @@ class Note:
     """The obstacle. It is empty while the upload is under way."""
     time: float
     """When this note was written. The node's keeper writes it again at each attempt."""
-    until: float = 0
-    """When the files are deleted. It is 0 while the program runs."""
+    has_ended: bool = False
+    """Whether the pod has ended, or was told to."""
     is_lost: bool = False
+    is_aside: bool = False
+    """Whether no restart would get these files, so that none waits for them."""
 
     @property
     def lacks_room(self) -> bool:
         """Whether the files wait until somebody frees room."""
         return self.why in LACKS_ROOM
 
-    def has_expired(self, now: float) -> bool:
-        return self.is_lost or (self.until or self.time + KEPT_SECONDS) < now
-
     def text(self, now: float) -> str:
         node = self.origin.node
-        if self.has_expired(now):
+        if self.is_lost:
             why = self.why or "it was unavailable"
             return f"its last files are lost: they could not be saved from {node}, because {why}"
-        if self.until and now > self.time + _SILENT:
+        if self.has_ended and now > self.time + _SILENT:
             return f"its last files wait on {node}, which has not reported since {time_text(self.time)}"
         if not self.why:
             return f"its last files are being saved from {node}"
-        until = f" until {time_text(self.until)}" if self.until else ""
-        return f"its latest files are not saved yet, because {self.why}; they wait on {node}{until}"
+        files = "some of its files" if self.is_aside else "its latest files"
+        return f"{files} are not saved yet, because {self.why}; they wait on {node}"
+
+
+def why_full(room: StoreRoom) -> str:
+    """Returns the one of FULL_STORE that applies when this room is used up."""
+    if not room.disk:
+        return STORE_IS_FULL
+    return DISK_IS_FULL if room.deleting_helps else OTHERS_FILL_DISK
+
+
+def how_to_free_room(why: str) -> str:
+    """Returns the advice for one of LACKS_ROOM."""
+    if why == OTHERS_FILL_DISK:
+        return ASK_FOR_ROOM
+    return "`mlops usage` lists the largest runs, and `mlops rm ID` frees their room."
 
 
 def obstacle(error: RequestError) -> str:
@@ -96,7 +114,7 @@ def obstacle(error: RequestError) -> str:
     if isinstance(error, NoRoomError):
         return error.message
     if "store is full" in error.message:
-        return STORE_IS_FULL
+        return why_full(StoreRoom.of_refusal(error.message))
     if "storage is full" in error.message:
         return QUOTA_IS_USED_UP
     if error.status == 401:
@@ -122,13 +140,22 @@ def read_notes(api: Callable[..., Any]) -> list[Note]:
         # Any operator can write here, and one odd value must not hide the others.
         with suppress(ValueError, LookupError, TypeError):
             found = json.loads(text)
-            times = float(found["time"]), float(found["until"])
-            notes.append(Note(Origin.of(found["origin"]), str(found["why"]), *times, bool(found["is_lost"])))
+            note = Note(
+                Origin.of(found["origin"]),
+                str(found["why"]),
+                float(found["time"]),
+                has_ended=bool(found["until"]),
+                is_lost=bool(found["is_lost"]),
+                is_aside=bool(found.get("is_aside")),
+            )
+            notes.append(note)
     return notes
 
 
 def write_note(api: Callable[..., Any], note: Note) -> None:
-    api("PATCH", NOTES, {"data": {note.origin.pod: json.dumps(asdict(note))}})
+    stored = asdict(note)
+    stored["until"] = _FAR_FUTURE if stored.pop("has_ended") else 0
+    api("PATCH", NOTES, {"data": {note.origin.pod: json.dumps(stored)}})
 
 
 def remove_note(api: Callable[..., Any], pod: str) -> None:

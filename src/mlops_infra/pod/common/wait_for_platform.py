@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from mlops_infra.pod.common.contract import LOGIN_FOLDER
 from mlops_infra.pod.common.job import Job
-from mlops_infra.pod.common.notes import LOGIN_IS_REFUSED, STORE_IS_FULL, Note, obstacle, read_notes
+from mlops_infra.pod.common.notes import FULL_STORE, LOGIN_IS_REFUSED, Note, obstacle, read_notes
 from mlops_infra.pod.common.run_login import TICKET_VARIABLE, USER
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
@@ -82,7 +82,7 @@ class Waiting:
         while True:
             now = time.monotonic()
             notes = [note for note in read_notes(self._job.api) if note.origin.id == self._job.id]
-            notes = [note for note in notes if note.origin.pod not in self._job.peers]
+            notes = [note for note in notes if note.origin.pod not in self._job.peers and not note.is_aside]
             heard = {note: heard.get(note, now) for note in notes}
             alive = [note for note in notes if not note.is_lost and now < heard[note] + _SILENT]
             if not alive:
@@ -111,7 +111,7 @@ class Waiting:
         own = (self._tracking.server.url, os.environ.get("MLOPS_OWN_S3", ""))
         if not any(url and error.url.startswith(url) for url in own):
             return False
-        return obstacle(error) in (STORE_IS_FULL, LOGIN_IS_REFUSED) or not 0 < error.status < 500 or error.status == 429
+        return obstacle(error) in (*FULL_STORE, LOGIN_IS_REFUSED) or not 0 < error.status < 500 or error.status == 429
 
     def _wait(self, reason: str, waited: float) -> None:
         # The details of a failure vary from one attempt to the next.

@@ -16,11 +16,11 @@ _LONGEST_SILENCE = 1800
 
 def needs_somebody(note: Note) -> bool:
     """Whether the files of an ended program will stay on their node until somebody frees room or repairs something."""
-    if not note.until:
-        return False
+    if time.time() > note.time + _LONGEST_SILENCE:
+        return True
     # The node keeper has a login of its own.
     may_pass = note.why in ("", LOGIN_IS_REFUSED) or "does not answer" in note.why
-    return not may_pass or time.time() > note.time + _LONGEST_SILENCE
+    return note.has_ended and not may_pass
 
 
 def unsaved_runs(api: Api, ids: Collection[str]) -> dict[str, str] | None:
@@ -31,6 +31,6 @@ def unsaved_runs(api: Api, ids: Collection[str]) -> dict[str, str] | None:
         return None
     now = time.time()
     notes = [note for note in read_notes(api) if note.origin.id in ids]
-    if all(note.has_expired(now) or needs_somebody(note) for note in notes):
+    if all(note.is_lost or needs_somebody(note) for note in notes):
         return {note.origin.id: note.text(now) for note in notes}
     return None

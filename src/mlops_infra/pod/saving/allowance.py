@@ -6,7 +6,7 @@ import time
 from typing import NamedTuple
 
 from mlops_infra.pod.common.contract import NO_SAVE_LIMIT
-from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, SHARE_IS_USED_UP, STORE_IS_FULL, NoRoomError
+from mlops_infra.pod.common.notes import DISK_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP, NoRoomError, why_full
 from mlops_infra.pod.common.store_room import StoreRoom, store_room
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
@@ -17,6 +17,8 @@ _LEFT_FOR_OTHERS = 0.1
 """The part of the free room that an upload leaves, also while the store has both an old checkpoint and a new one."""
 _ASKED_EVERY = 15
 _PAUSE_AFTER_FILLING = 1800
+_PAUSE_FOR_A_DISK = 30
+"""Other files may have taken a disk's room during the upload, and may give back just as much."""
 
 
 class Room(NamedTuple):
@@ -33,9 +35,10 @@ def room_for_run(reported: StoreRoom, *, staying: int, leaving: int = 0, freed: 
         limits.append(Room(max(reported.in_quota + freed, 0), QUOTA_IS_USED_UP))
     if reported.in_store is not None:
         free = max(reported.in_store + freed, 0)
-        limits.append(Room(int(free * (1 - _LEFT_FOR_OTHERS)), STORE_IS_FULL))
+        limits.append(Room(int(free * (1 - _LEFT_FOR_OTHERS)), why_full(reported)))
         if reported.in_quota is None:
-            limits.append(Room(max(int((free + staying + leaving) * _SHARE) - staying, 0), SHARE_IS_USED_UP))
+            share = max(int((free + staying + leaving) * _SHARE) - staying, 0)
+            limits.append(Room(share, SHARE_IS_USED_UP if reported.deleting_helps else why_full(reported)))
     return min(limits, key=lambda room: room.size)
 
 
@@ -66,11 +69,12 @@ class RoomWatch:
         if self._at_start and self._at_start.in_store and time.monotonic() >= self._asked + _ASKED_EVERY:
             free = self._ask().in_store
             if free is not None and free < self._at_start.in_store * _LEFT_FOR_OTHERS / 2:
-                raise NoRoomError(STORE_IS_FULL)
+                raise NoRoomError(why_full(self._reported))
 
     def pause(self, why: str) -> None:
         """Keeps an upload that has run out of room from being repeated before there is more."""
-        self._paused_until = time.monotonic() + _PAUSE_AFTER_FILLING
+        seconds = _PAUSE_FOR_A_DISK if why == DISK_IS_FULL else _PAUSE_AFTER_FILLING
+        self._paused_until = time.monotonic() + seconds
         self._why = why
 
     def end(self) -> None:

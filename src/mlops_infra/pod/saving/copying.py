@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -19,7 +19,9 @@ from mlops_infra.pod.saving.scan import Version
 from mlops_infra.pod.saving.set_aside import COMPLETE
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Observation
+from mlops_infra.pod.saving.withheld import Fingerprint, why_withheld
 from mlops_infra.pod.snapshots.files import is_log, lease, open_for_reading
+from mlops_infra.pod.snapshots.home import is_in_home, place_of
 from mlops_infra.pod.snapshots.packs import CONNECTIONS, SMALL, Packer, digest_of
 from mlops_infra.pod.snapshots.snapshot import FILE, PACK_SIZE, Entry, Piece, parents_of
 from mlops_infra.pod.snapshots.spool import Spool
@@ -65,15 +67,20 @@ def uses(entry: Entry, packs: Collection[str]) -> bool:
 class Copier:
     """Copies the files of the project's folder `top`."""
 
-    def __init__(self, top: Path, spool: Spool, uploader: Uploader) -> None:
+    def __init__(self, top: Path, spool: Spool, uploader: Uploader, secrets: Sequence[Fingerprint] = ()) -> None:
         self.copied: dict[str, Copy] = {}
+        self.withheld: dict[str, str] = {}
+        """By path, why a file of the home folder is not copied."""
         self.pack_sizes: dict[str, int] = {}
-        self.open: Callable[[str], BinaryIO] = lambda path: open_for_reading(top / path)
+        self.open: Callable[[str], BinaryIO] = lambda path: open_for_reading(place_of(path, top))
         self.folder_stays = True
         """Whether the folder outlasts its pod, so that its last files need no copy in the spool."""
         self.seconds_in_place = 0.0
         """How long this snapshot has read files that are changed in place, which each snapshot does again."""
         self._top = top
+        self._secrets = secrets
+        self._searched: dict[str, Version] = {}
+        """The version in which each withheld file had its secret."""
         self._spool = spool
         self._uploader = uploader
         self._in_place: frozenset[str] = frozenset()
@@ -97,6 +104,8 @@ class Copier:
         volatile = self._in_place | seen.in_place
         self._in_place = seen.in_place
         self._measured = {version: self._measured[version] for version in self._measured.keys() & seen.changed.values()}
+        self._searched = {path: old for path, old in self._searched.items() if seen.changed.get(path) == old}
+        self.withheld = {path: self.withheld[path] for path in self._searched}
         current = {}
         self._grown = {}
         for path, copy in self.copied.items():
@@ -229,7 +238,7 @@ class Copier:
 
     def _open_backup(self, path: str, stack: ExitStack) -> BinaryIO:
         """Raises BlockingIOError if no backup of the database can be made now."""
-        database = self._top / path
+        database = place_of(path, self._top)
         status = database.stat()
         if status.st_size > max(Disk.of(self._spool.folder).room / _COPIES_ON_DISK, PACK_SIZE):
             raise BlockingIOError
@@ -240,7 +249,7 @@ class Copier:
         return stack.enter_context(backup.open("rb"))
 
     def _add(self, packer: Packer, path: str, file: BinaryIO, seen: Observation, failures: Failures) -> Copy | None:
-        """Adds a file to the packs. Returns its copy without the new pieces, or None if it was not whole."""
+        """Adds a file to the packs. Returns its copy without the new pieces, or None if it was not copied."""
         version = seen.changed[path] if seen.ending else Version.of(os.fstat(file.fileno()))
         may_change = bool(seen.ending) or seen.stays_open(path)
         if not may_change and abs(time.time() - version.ctime_ns / 1e9) < _CLOCK_TICK:
@@ -252,6 +261,10 @@ class Copier:
                 sample = _sample(file, version.size)
             start = self._unchanged_start(path, file, version)
             offset = file.seek(sum(piece.size for piece in start))
+            if is_in_home(path) and (why := why_withheld(path, file, range(offset, version.size), self._secrets)):
+                self.withheld[path] = why
+                self._searched[path] = seen.changed[path]
+                return None
             packer.add(path, file, version.size - offset)
         except EOFError:
             _note_change(path, seen, failures)

@@ -21,6 +21,7 @@ from mlops_infra.pod.saving.results import Project, Results
 from mlops_infra.pod.saving.scan import Scan, Version
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Observation
+from mlops_infra.pod.saving.withheld import Fingerprint
 from mlops_infra.pod.snapshots.snapshot import Entry, Piece, Snapshot
 from mlops_infra.pod.snapshots.spool import ENDING, Spool, read_file, write_file
 
@@ -104,9 +105,10 @@ def read_results(spool: Spool, uploader: Uploader, top: Path) -> tuple[Results, 
     """Returns a pod's results, and what it knew of the program's files at its latest snapshot."""
     code = _read(spool, _CODE)
     state = _read(spool, _STATE)
-    project = Project(_versions(code["code"]), code["outputs"], code["ignored"], code["limit"])
+    secrets = [Fingerprint(*values) for values in code.get("secrets", ())]
+    project = Project(_versions(code["code"]), code["outputs"], code["ignored"], code["limit"], secrets)
     uploader.borrowed = code["borrowed"]
-    copier = Copier(top, spool, uploader)
+    copier = Copier(top, spool, uploader, secrets)
     copier.pack_sizes = state["pack_sizes"]
     for path, (version, entry, is_provisional, *_) in state["copied"].items():
         copier.copied[path] = Copy(Version(*version), _entry(entry), is_provisional)

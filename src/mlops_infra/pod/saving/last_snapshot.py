@@ -17,12 +17,16 @@ from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.uploader import MissingPacksError
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.files import is_log
-from mlops_infra.pod.snapshots.generations import LAST_ROUND, attempt_of, generation_of
-from mlops_infra.pod.snapshots.snapshot import Snapshot
+from mlops_infra.pod.snapshots.generations import AGREED_ROUND, LAST_ROUND, attempt_of, generation_of
+from mlops_infra.pod.snapshots.snapshot import FILE, Snapshot
 from mlops_infra.pod.snapshots.spool import write_file
 
 _MAY_PASS = frozenset(map(os.strerror, (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO)))
 """The errors of a read that another attempt may not have."""
+
+
+class TakenOverError(Exception):
+    """A later pod of the run has started without these files. The node keeper stores them as a late snapshot."""
 
 
 class LastSnapshot:
@@ -56,16 +60,30 @@ class LastSnapshot:
         size = sum(version.size for path, version in self.remains.seen.changed.items() if path not in copied)
         return size + sum(self.results.spool.packs().values())
 
+    def is_with_later_pod(self) -> bool:
+        """Whether a later pod's snapshot has the content of all files. Raises RequestError."""
+        seen = self.remains.seen
+        files = {path for path, version in seen.changed.items() if version.kind == FILE}
+        agreed = generation_of(attempt_of(self._generation), AGREED_ROUND)
+        return not seen.scan.unreadable and files <= self.stored_files(after=agreed)
+
+    def stored_files(self, *, after: int = 0) -> set[str]:
+        """Returns the files whose content the newest whole snapshot has, if its generation is above `after`."""
+        contents = self.results.uploader.stored_contents(after)
+        return {path for path, copy in self.results.copier.copied.items() if copy.entry.pieces in contents}
+
     def store(self, *, gives_up: bool = False) -> dict[str, str]:
         """Commits it, and returns by path why files are lost. Raises RequestError or OSError while any wait.
 
-        If it `gives_up`, those that do not fit are lost instead.
+        If it `gives_up`, those that do not fit are lost instead. Raises TakenOverError.
         """
         results = self.results
         if gives_up:
             results.forget_packs(results.spool.packs().keys() - results.uploader.stored())
         snapshot = self._commit_with_missing_packs(gives_up=gives_up)
         if self._stored:
+            if results.copier.folder_stays and results.uploader.is_taken_over():
+                raise TakenOverError
             has_succeeded = self.remains.seen.ending is Ending.SUCCEEDED and not snapshot.lost
             results.uploader.conclude(has_succeeded=has_succeeded)
         if results.copier.folder_stays:

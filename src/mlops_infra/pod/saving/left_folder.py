@@ -20,8 +20,9 @@ from mlops_infra.pod.saving.scan import Scanner
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Observation, Watch
 from mlops_infra.pod.snapshots.files import open_for_reading
+from mlops_infra.pod.snapshots.home import HOME, is_result_in_home, place_of
 from mlops_infra.pod.snapshots.ignore import Ignored
-from mlops_infra.pod.snapshots.snapshot import parents_of
+from mlops_infra.pod.snapshots.snapshot import is_below, parents_of
 from mlops_infra.pod.snapshots.spool import Spool, pinned_inside
 
 
@@ -60,26 +61,31 @@ class LeftFolder:
         results.copier.forget_outdated(remains.seen)
         return LastSnapshot(results, remains)
 
-    def size_on_disk(self, path: str) -> int:
-        """Returns what deleting a file of the project would free."""
-        with suppress(OSError), self._pinned(self._in_pod(path)) as file:
-            return file.stat().st_blocks * 512
-        return 0
+    def delete_stored_files(self, uploader: Uploader) -> None:
+        """Deletes the files that a stored list has. Raises RequestError.
 
-    def delete(self, path: str) -> None:
-        file = self._in_pod(path)
-        with suppress(OSError), self._pinned(file.parent) as folder:
-            (folder / file.name).unlink()
+        It goes by the notes on the disk, and not by those in memory: a restarted keeper has to know them as stored.
+        """
+        if read_remains(self._spool) is None:
+            return
+        stored = self.last_snapshot(uploader).stored_files()
+        if uploader.is_taken_over():
+            return
+        for path in stored:
+            file = self._in_pod(path)
+            # What a link leads to may be another path's file too, or belong to the cache.
+            if not is_below(path, self._followed):
+                with suppress(OSError), self._pinned(file.parent) as folder:
+                    (folder / file.name).unlink()
 
-    def clear(self, *, keeps_project: bool) -> None:
-        """Deletes the pod's environment, HOME and /tmp. A container that starts late still needs CONTROL."""
-        spared = {"work": {CONTROL.name}, "tmp": set[str]()}
-        if keeps_project:
-            spared["work"].add(CODE.name)
-        for name, staying in spared.items():
+    def clear(self, *, keeps_results: bool) -> None:
+        """Deletes the pod's environment, /tmp and hidden files. A container that starts late still needs CONTROL."""
+        for name in ("work", "tmp"):
             with suppress(OSError), entered(self._spool.folder, [name], TO_CHANGE) as folder:
-                for inner in set(os.listdir(folder)) - staying:  # noqa: PTH208 - a descriptor
-                    erase(folder, inner, [])
+                for inner in os.listdir(folder):  # noqa: PTH208 - a descriptor
+                    is_result = keeps_results and (inner == CODE.name or is_result_in_home(inner))
+                    if name == "tmp" or not (is_result or inner == CONTROL.name):
+                        erase(folder, inner, [])
 
     def delete_log(self) -> None:
         with suppress(OSError), self._pinned(CONTROL) as folder:
@@ -88,6 +94,8 @@ class LeftFolder:
     def _after_sudden_end(self, results: Results, known: Observation) -> Remains:
         project = results.project
         scanner = Scanner(self._top / PROJECT, project.outputs, Ignored(project.ignored), confined_to=self._top)
+        # Only an agent that saves the home folder has noted the secrets that keep files of it out.
+        scanner.has_home = HOME in project.code
         whole = {path: copy.version for path, copy in results.copier.copied.items()}
         seen = Watch(scanner, project.code).observe_remains(whole, known)
         # Only the pod could follow these links, so they keep the files that were saved for them.
@@ -97,7 +105,7 @@ class LeftFolder:
         for link in (path, *parents_of(path)):
             if link in self._followed:
                 return Path(self._followed[link] + path[len(link) :])
-        return Path(CODE, path)
+        return place_of(path, CODE)
 
     def _pinned(self, in_pod: Path) -> AbstractContextManager[Path]:
         if in_pod.is_relative_to(CACHE):

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.notes import KEPT_SECONDS, read_notes, remove_note, write_note
+from mlops_infra.pod.common.notes import read_notes, remove_note, write_note
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.node_cache.guarded_walk import erase
@@ -19,13 +19,15 @@ from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.saving.left_folder import LeftFolder
 from mlops_infra.pod.saving.rescue import Rescue
 from mlops_infra.pod.saving.reuse import OFFERS, withdraw_offers
-from mlops_infra.pod.snapshots.spool import SAVED, STOP, UNSAVED, Spool, pinned
+from mlops_infra.pod.snapshots.spool import ORIGIN, SAVED, STOP, UNSAVED, Spool, pinned
 
 _RETRIED_EVERY = 15
 _REUSABLE_SECONDS = 86400
 """How long a saved folder stays for its run's next pod."""
 _NOTED_SECONDS = 7 * 86400
 """How long `mlops` is told of a loss."""
+_STRAY_SECONDS = 7 * 86400
+"""How long a folder stays in which no program has started."""
 
 
 @dataclass
@@ -103,7 +105,7 @@ class LeftSpools:
     def _clear(self, place: Path) -> None:
         age = time.time() - place.lstat().st_mtime
         if not (place / SAVED).exists():
-            if age > KEPT_SECONDS and not _is_spool(place):
+            if age > _STRAY_SECONDS and not _may_have_results(place):
                 erase(int(place.parent.name), place.name, [])
             return
         is_short = Disk.of(place.parent).needs_pruning and any(place.glob(OFFERS))
@@ -117,7 +119,7 @@ class LeftSpools:
             if is_short or (spool.folder / STOP).exists():
                 withdraw_offers(spool.folder)
             folder = LeftFolder(spool, self._cache)
-            folder.clear(keeps_project=any(spool.folder.glob(OFFERS)))
+            folder.clear(keeps_results=any(spool.folder.glob(OFFERS)))
             folder.delete_log()
             spool.keep_only(())
             self._cleared.add(place.name)
@@ -125,9 +127,8 @@ class LeftSpools:
     def _tidy_notes(self) -> None:
         for note in read_notes(self._api):
             pod = note.origin.pod
-            if time.time() - max(note.time, 0 if note.is_lost else note.until) > _NOTED_SECONDS:
+            if note.is_lost and time.time() > note.time + _NOTED_SECONDS:
                 remove_note(self._api, pod)
-                continue
             if note.origin.node != self._node or note.is_lost:
                 continue
             places = [root / pod for root in (self._runs, self._cache / UNSAVED) if (root / pod).exists()]
@@ -140,9 +141,6 @@ class LeftSpools:
                     write_note(self._api, replace(note, why="they were deleted there", time=time.time(), is_lost=True))
 
 
-def _is_spool(place: Path) -> bool:
-    try:
-        Spool(place).close()
-    except (FileNotFoundError, NotADirectoryError, ValueError, LookupError, TypeError):
-        return False
-    return not place.name.startswith(".")
+def _may_have_results(place: Path) -> bool:
+    """Whether an agent has made a spool there. One that cannot be opened may still have the only copy of a result."""
+    return not place.name.startswith(".") and any(os.path.lexists(place / name) for name in (ORIGIN, "packs"))

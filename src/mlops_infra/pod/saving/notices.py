@@ -12,6 +12,7 @@ from mlops_infra.pod.saving.results import Draft, Results
 from mlops_infra.pod.saving.scan import MOST_ENTRIES
 from mlops_infra.pod.saving.set_aside import PARTIAL, whole_entries
 from mlops_infra.pod.saving.watch import Observation
+from mlops_infra.pod.snapshots.home import HOME, with_tilde
 from mlops_infra.pod.snapshots.snapshot import FOLDER, is_inside, parents_of
 
 _NAMED_AFTER = 60
@@ -24,7 +25,7 @@ class Notices:
 
     def __init__(self, results: Results, say: Callable[[str], None]) -> None:
         self._results = results
-        self._say = say
+        self._say: Callable[[str], None] = lambda text: say(with_tilde(text))
         self._named: set[tuple[str, str]] = set()
 
     def name_large_folders(self, seen: Observation) -> None:
@@ -35,6 +36,7 @@ class Notices:
             for path, version in seen.changed.items():
                 if version.size and not is_inside(path, project.outputs):
                     places = [place for place in parents_of(path) if not is_inside(project.outputs, place)]
+                    places = [place for place in places if place != HOME]
                     sizes[places[-1] if places else path] += version.size
         for path in self._new("large", [path for path in sizes if sizes[path] >= _LARGE]):
             advice = _how_to_ignore(path, is_folder=seen.changed[path].kind == FOLDER)
@@ -46,6 +48,7 @@ class Notices:
     def name_new_gaps(self, seen: Observation, draft: Draft) -> None:
         self._name_left_out(seen)
         self.name_lost({path: draft.lost[path] for path in self._new("lost", draft.lost)})
+        self.name_withheld()
         if locked := self._new("locked", draft.locked):
             self._say(f"no backup of {some_of(locked)} can be made now. It is saved later, at the latest at the end.")
         still_open = {path for path in seen.unfinished if seen.time >= seen.began[path] + _NAMED_AFTER}
@@ -67,6 +70,12 @@ class Notices:
     def name_lost(self, reasons: Mapping[str, str]) -> None:
         for why in sorted(set(reasons.values())):
             self._say(f"{some_of(sorted(path for path in reasons if reasons[path] == why))} cannot be saved: {why}")
+
+    def name_withheld(self) -> None:
+        withheld = self._results.copier.withheld
+        new = self._new("withheld", withheld)
+        for why in sorted({withheld[path] for path in new}):
+            self._say(f"not kept, because {why}: {some_of(path for path in new if withheld[path] == why)}")
 
     def _name_left_out(self, seen: Observation) -> None:
         if ignored := self._new("ignored", seen.scan.left_out):

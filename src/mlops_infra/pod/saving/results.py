@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import time
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
@@ -27,6 +27,7 @@ from mlops_infra.pod.saving.set_aside import (
 from mlops_infra.pod.saving.unfinished import Unfinished, may_belong_together
 from mlops_infra.pod.saving.uploader import UNCHECKED_BYTES, MissingPacksError, Uploader
 from mlops_infra.pod.saving.watch import Observation
+from mlops_infra.pod.saving.withheld import Fingerprint
 from mlops_infra.pod.snapshots.files import is_log
 from mlops_infra.pod.snapshots.packs import SMALL
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry, Snapshot, is_below
@@ -39,12 +40,16 @@ _MOST_NAMED = 100
 
 @dataclass(frozen=True)
 class Project:
-    """What all snapshots of a pod share. `code` is the folder before the program, and `limit` is `--save-limit`."""
+    """What all snapshots of a pod share. `code` is the folder before the program, and `limit` is `--save-limit`.
+
+    `secrets` keep files of the home folder from being saved.
+    """
 
     code: Mapping[str, Version]
     outputs: str
     ignored: Mapping[str, str]
     limit: int
+    secrets: Sequence[Fingerprint] = ()
 
 
 @dataclass
@@ -118,7 +123,7 @@ class Results:
             aside = {
                 path: version
                 for path, version in seen.changed.items()
-                if is_below(path, held) and not is_below(path, absent)
+                if is_below(path, held) and not is_below(path, absent) and path not in self.copier.withheld
             }
             outputs = self.project.outputs
             too_large = over_budget(aside, outputs, self.project.limit - counted_size(chosen, outputs))
@@ -209,6 +214,8 @@ class Results:
                 roots |= group
         chosen: dict[str, Entry | Version] = {}
         chosen |= {path: version for path, version in seen.changed.items() if not is_below(path, roots)}
+        for path in self.copier.withheld:
+            chosen.pop(path, None)
         chosen |= {path: entry for path, entry in previous.items() if is_below(path, roots)}
         chosen, too_large = within_limit(chosen, previous, self.project.outputs, self.project.limit)
         for group in groups:
@@ -216,7 +223,7 @@ class Results:
                 chosen = {path: source for path, source in chosen.items() if path not in group}
                 chosen |= {path: previous[path] for path in group & previous.keys()}
         draft.held_back = roots
-        draft.left_out = too_large | seen.scan.left_out
+        draft.left_out = too_large | seen.scan.left_out | self.copier.withheld
         return chosen
 
     def _copy_if_there_is_room(self, files: Mapping[str, Version], seen: Observation, draft: Draft) -> None:

@@ -20,7 +20,6 @@ from mlops_infra.pod.common.environment import CODE, CONTROL, SCRATCH
 from mlops_infra.pod.common.job import DISK_REMEDY, Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.notes import (
-    KEPT_SECONDS,
     Note,
     Origin,
     end_run,
@@ -36,7 +35,7 @@ from mlops_infra.pod.common.wait_for_platform import Waiting, present_login
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.node_cache.cache import CACHE
 from mlops_infra.pod.saving.copying import Copier
-from mlops_infra.pod.saving.last_snapshot import LastSnapshot
+from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError
 from mlops_infra.pod.saving.peers import Peers
 from mlops_infra.pod.saving.results import Project, Results
 from mlops_infra.pod.saving.resume import (
@@ -47,6 +46,7 @@ from mlops_infra.pod.saving.resume import (
     code_after,
     proposal,
     restore_run,
+    take_over,
     tell_about,
 )
 from mlops_infra.pod.saving.retention import settle
@@ -55,8 +55,10 @@ from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Watch
+from mlops_infra.pod.saving.withheld import fingerprints_of
 from mlops_infra.pod.snapshots.generations import generation_of
 from mlops_infra.pod.snapshots.history import History
+from mlops_infra.pod.snapshots.home import HOME, with_tilde
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
 from mlops_infra.pod.snapshots.spool import SAVED, STOP, UNSAVED, Spool
@@ -84,7 +86,7 @@ class Keeping:
         self._spool = Spool(_place_of_spool(order, job), _origin_of(order, job))
         self._peers = Peers.of(job) if job.size > 1 else None
         outputs = posixpath.normpath(f"{order.recipe.folder}/outputs")
-        self._scanner = Scanner(CODE, outputs, Ignored(order.recipe.ignored), (*SCRATCH, CACHE))
+        self._scanner = Scanner(CODE, outputs, Ignored(order.recipe.ignored), (*SCRATCH, CACHE), has_home=True)
         self._code: dict[str, Version] = {}
         self._restored = Restored()
         self._saver: Saver | None = None
@@ -107,14 +109,19 @@ class Keeping:
         """Takes the project's folder as it is now for the code, of which only changes are saved."""
         self._code = self._scanner.scan().versions
 
-    def restore(self, waiting: Waiting, tracking: Tracking) -> None:
+    def restore(self, waiting: Waiting, tracking: Tracking, *, is_restart: bool = False) -> None:
         """Lays the last committed snapshots over the code."""
         origin, earlier = self._spool.origin, self._recipe.resumes
         if self._has_keeper and origin.kind != "release":
             self._wait_for_keeper()
             for note in waiting.for_unsaved_files():
-                self._log.say(f"resuming without the last files on {note.origin.node}, which has not saved them")
+                self._log.say(
+                    f"resuming without the last files on {note.origin.node}, which has not saved them. "
+                    f"If it does later, `mlops pull {origin.id} --list` shows them."
+                )
                 remove_note(self._job.api, note.origin.pod)
+        if is_restart:
+            waiting.when_possible(lambda: take_over(History(tracking, origin.artifacts), origin))
         try:
             self._restored = self._restore_files(waiting, tracking)
         except OutdatedError:
@@ -124,7 +131,10 @@ class Keeping:
             raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
         if earlier and not (self._restored.source.saved or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
-        tell_about(self._restored, earlier, self._code, origin.node, self._log.say)
+        tell_about(self._restored, earlier, self._code, origin.node, lambda text: self._log.say(with_tilde(text)))
+        has_home = any(HOME in copy.snapshot.entries for copy in self._restored.source.saved)
+        if has_home and origin.kind == "release":
+            self._log.say("a release does not get the files of the run's home folder")
 
     @property
     def restored_files(self) -> frozenset[str]:
@@ -190,9 +200,10 @@ class Keeping:
         recipe = self._recipe
         code = code_after(self._restored, self._scanner, self._code)
         uploader = Uploader(self._tracking, self._spool)
-        copier = Copier(CODE, self._spool, uploader)
+        secrets = fingerprints_of(recipe, os.environ)
+        copier = Copier(CODE, self._spool, uploader, secrets)
         copier.folder_stays = self._folder_stays
-        project = Project(code, self._scanner.outputs, recipe.ignored, recipe.save_limit)
+        project = Project(code, self._scanner.outputs, recipe.ignored, recipe.save_limit, secrets)
         results = Results(project, Snapshot(folder=recipe.folder, outputs=recipe.saved), copier, uploader, self._spool)
         watch = Watch(self._scanner, code, accesses=program.accesses)
         saver = Saver(watch, results, self._peers, say=self._log.say, report=self._report)
@@ -269,7 +280,7 @@ class Keeping:
                     self._spool.end_file.write_text(json.dumps([status, exit_code]), "ascii")
             # Without the note the run would count as saved.
             self._api.server.retry_seconds = float("inf")
-            self._note(self._obstacle, until=time.time() + KEPT_SECONDS)
+            self._note(self._obstacle, has_ended=True)
             return
         self._remove_note()
         if status:
@@ -294,19 +305,25 @@ class Keeping:
             self._obstacle = obstacle(error)
             can_wait = self._folder_stays or (self._has_keeper and self._spool.list_file.exists())
             return "" if can_wait else self._obstacle
+        except TakenOverError:
+            self._is_handed_over = True
+            return ""
         except Exception as error:
             self._log.say(traceback.format_exc())
             self._is_handed_over = self._folder_stays
             return "" if self._is_handed_over else f"the last snapshot has failed: {error!r}"
         self._saver.notices.name_lost(lost)
-        return "; ".join(f"{path!r}: {why}" for path, why in lost.items())
+        self._saver.notices.name_withheld()
+        # Files that cannot be read stay on the node, with the keeper's note.
+        self._is_handed_over = self._folder_stays and bool(lost)
+        return "; ".join(f"{with_tilde(path)!r}: {why}" for path, why in lost.items())
 
     def _report(self, why: str) -> None:
         with self._noting:
             if self._has_left:
                 return
             if self._job.stopping.is_set():
-                self._note("", until=time.time() + KEPT_SECONDS)
+                self._note("", has_ended=True)
             elif why:
                 self._note(why)
             else:
@@ -318,11 +335,11 @@ class Keeping:
                 remove_note(self._api, self._job.pod_name)
                 self._is_noted = False
 
-    def _note(self, why: str, until: float = 0) -> None:
+    def _note(self, why: str, *, has_ended: bool = False) -> None:
         if self._has_keeper:
             self._is_noted = True
             with suppress(RequestError):
-                write_note(self._api, Note(self._spool.origin, why, time.time(), until))
+                write_note(self._api, Note(self._spool.origin, why, time.time(), has_ended))
 
 
 def _place_of_spool(order: Order, job: Job) -> Path:

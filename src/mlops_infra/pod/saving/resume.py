@@ -16,7 +16,7 @@ from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
 from mlops_infra.pod.saving.set_aside import COMPLETE, Restart, partial_roots, restarts
-from mlops_infra.pod.snapshots.generations import attempt_of, generations
+from mlops_infra.pod.snapshots.generations import attempt_of, generations, last_start, started_mark
 from mlops_infra.pod.snapshots.history import Commit, History, Saved, last_snapshots
 from mlops_infra.pod.snapshots.packs import PackError, Progress, TakeLocal
 from mlops_infra.pod.snapshots.restore import fetch_plain_files, restore
@@ -42,9 +42,16 @@ class Restored:
     """Whether the files are those of the run that it resumes."""
 
 
+def take_over(history: History, origin: Origin) -> None:
+    """Says that this pod waits no longer for the files of earlier ones. It has to do so before it reads the lists."""
+    mark = started_mark(origin.rank, attempt_of(origin.generation))
+    history.tracking.upload(f"{history.folder}/{mark}", b"")
+
+
 def proposal(commits: list[Commit], names: Collection[str], origin: Origin) -> dict[str, int]:
     """Returns the number that this attempt needs at least, and the newest whole snapshot. All copies must agree."""
     earlier = [attempt_of(numbers[-1]) + 1 for numbers in generations(names).values()]
+    earlier.append(last_start(names, origin.rank))
     return {
         "attempt": max([attempt_of(origin.generation), *earlier]),
         "newest": next((commit.generation for commit in commits if commit.is_whole), 0),
@@ -89,7 +96,7 @@ def restore_run(
     saved = sorted(source.saved, key=lambda copy: (not is_own(copy), copy.rank))
     is_inherited = saved[0].artifacts != origin.artifacts
     try:
-        entries = restore(tracking, saved, top, progress, take_local)
+        entries = restore(tracking, saved, top, progress, take_local, with_home=origin.kind != "release")
     except PackError:
         moment = max(copy.snapshot.time for copy in saved)
         if any(copy.snapshot.time > moment for copy in last_snapshots(tracking, origin.artifacts)):

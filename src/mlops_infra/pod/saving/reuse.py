@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.snapshots.packs import digest_of
+from mlops_infra.pod.snapshots.home import HOME, is_result_in_home, place_of
+from mlops_infra.pod.snapshots.packs import digest_of, remove
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry
 from mlops_infra.pod.snapshots.spool import ORIGIN, SAVED, Spool, read_file, write_file
 
@@ -58,16 +59,16 @@ class EarlierFolders:
 
     def take(self, path: str, entry: Entry) -> bool:
         """Moves a file into this pod's folder. Returns False if no earlier folder has it."""
-        if self._taken.get(path) == entry and (self._target / path).exists():
+        if self._taken.get(path) == entry and place_of(path, self._target).exists():
             return True
         for place, marks in self._offers:
             if marks.get(path) != _mark(entry):
                 continue
             with suppress(OSError):
-                file = place / PROJECT / path
+                file = place_of(path, place / PROJECT)
                 status = file.lstat()
                 if (status.st_size, status.st_mtime_ns) == (entry.size, entry.mtime_ns):
-                    file.replace(self._target / path)
+                    file.replace(place_of(path, self._target))
                     self._taken[path] = entry
                     return True
         return False
@@ -79,3 +80,7 @@ class EarlierFolders:
     def delete(self) -> None:
         for place, _ in self._offers:
             shutil.rmtree(place / PROJECT, ignore_errors=True)
+            for left in place_of(HOME, place / PROJECT).glob("*"):
+                if is_result_in_home(left.name):
+                    with suppress(OSError):
+                        remove(left)

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from threading import Event, Thread
 
-from mlops_infra.pod.common.notes import LACKS_ROOM, obstacle
+from mlops_infra.pod.common.notes import LACKS_ROOM, how_to_free_room, obstacle
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.saving.handover import write_state
 from mlops_infra.pod.saving.notices import Notices
@@ -215,7 +215,7 @@ class Saver:
         if why and not self._obstacle:
             text = f"the latest files are not saved yet, because {why}. They wait on {self.results.spool.origin.node}."
             if why in LACKS_ROOM:
-                text += " `mlops usage` shows what takes the room, and `mlops rm` frees it."
+                text += f" {how_to_free_room(why)}"
             self._say(text)
         elif self._obstacle and not why:
             self._say("all files are saved again")

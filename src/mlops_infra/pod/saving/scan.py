@@ -1,4 +1,4 @@
-"""Lists what is in the project's folder, without caches, environments and what `.mlopsignore` names."""
+"""Lists the project's folder and the home folder, without caches, environments and what `.mlopsignore` names."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+from mlops_infra.pod.snapshots.home import HOME, is_in_home, is_result_in_home, place_of, with_tilde
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, is_inside
 from mlops_infra.pod.snapshots.spool import pinned_inside
@@ -17,7 +18,7 @@ MOST_ENTRIES = 200_000
 IGNORED = ".mlopsignore names it"
 _CACHES = frozenset(
     ("__pycache__", ".ipynb_checkpoints", ".venv", ".git", ".cache", ".mypy_cache", ".pytest_cache", ".ruff_cache")
-) | {".tox", ".nox", ".pixi", "node_modules"}
+) | {".tox", ".nox", ".pixi", "node_modules", HOME}
 _MARKS_OF_ENVIRONMENTS = frozenset(("pyvenv.cfg", "conda-meta"))
 """Not CACHEDIR.TAG: Hugging Face puts that into any `cache_dir`, beside which people save their models."""
 _DOWNLOADS = ("models--", "datasets--")
@@ -68,6 +69,8 @@ class Scanner:
     scratch: tuple[Path, ...] = ()
     confined_to: Path = Path("/")
     """A folder that has become a link out of this one is unreadable."""
+    has_home: bool = False
+    """Whether the folder above `top` is scanned too."""
     _crowded: set[str] = field(default_factory=set)
     _lists_all: bool = True
 
@@ -76,19 +79,29 @@ class Scanner:
         self._lists_all = lists_all
         found = Scan()
         self._add_folder("", found, followed=(self.top,))
+        if self.has_home:
+            self._add_home(found)
         return found
+
+    def _add_home(self, found: Scan) -> None:
+        with pinned_inside(self.top.parent, self.confined_to) as itself, os.scandir(itself) as listing:
+            children = [child for child in listing if is_result_in_home(child.name)]
+            self._add_children(HOME, children, found, followed=())
+        # The folder's own time changes with each hidden file.
+        versions = filter(None, (found.versions.get(f"{HOME}/{child.name}") for child in children))
+        found.versions[HOME] = Version(FOLDER, 0o755, 0, max((one.mtime_ns for one in versions), default=0), 0, 0)
 
     def _add_folder(self, folder: str, found: Scan, followed: tuple[Path, ...]) -> bool:
         """Adds what is in a folder. Returns False if the folder is left out."""
-        with pinned_inside(self.top / folder, self.confined_to) as itself, os.scandir(itself) as listing:
+        with pinned_inside(place_of(folder, self.top), self.confined_to) as itself, os.scandir(itself) as listing:
             return self._add_children(folder, list(listing), found, followed)
 
     def _add_children(
         self, folder: str, children: list[os.DirEntry[str]], found: Scan, followed: tuple[Path, ...]
     ) -> bool:
-        is_exempt = not folder or is_inside(folder, self.outputs) or is_inside(self.outputs, folder)
+        is_exempt = folder in ("", HOME) or is_inside(folder, self.outputs) or is_inside(self.outputs, folder)
         may_be_crowded = not is_exempt and not self._lists_all
-        if folder and folder != self.outputs and any(child.name in _MARKS_OF_ENVIRONMENTS for child in children):
+        if folder not in ("", HOME, self.outputs) and any(child.name in _MARKS_OF_ENVIRONMENTS for child in children):
             return False
         before = len(found.versions)
         for child in children:
@@ -118,7 +131,7 @@ class Scanner:
         is_exempt = is_inside(path, self.outputs) or is_inside(self.outputs, path)
         if is_folder and not is_exempt and child.name.startswith(_DOWNLOADS):
             return
-        if not is_exempt and self.ignored.matches(path, is_folder=is_folder):
+        if not is_exempt and self.ignored.matches(with_tilde(path), is_folder=is_folder):
             found.left_out[path] = IGNORED
         elif is_folder and path in self._crowded and not self._lists_all:
             found.crowded.add(path)
@@ -141,6 +154,6 @@ class Scanner:
     def _target_of(self, link: str, entry: os.DirEntry[str]) -> str:
         """Returns a link's target. One within the project is made relative, so that it also works after a pull."""
         target = os.readlink(entry)  # noqa: PTH115 - a Path would normalize it
-        if Path(target).is_relative_to(self.top):
-            return os.path.relpath(target, (self.top / link).parent)
+        if Path(target).is_relative_to(self.top.parent if is_in_home(link) else self.top):
+            return os.path.relpath(target, place_of(link, self.top).parent)
         return target

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 from mlops_infra.pod.common.contract import NO_SAVE_LIMIT
-from mlops_infra.pod.common.notes import NoRoomError
+from mlops_infra.pod.common.notes import OTHERS_FILL_DISK, NoRoomError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.saving.allowance import Room, RoomWatch, room_for_run
@@ -22,12 +22,13 @@ from mlops_infra.pod.snapshots.generations import (
     generation_of,
     generations,
     has_rounds,
+    last_start,
     list_name,
     succeeded_copies,
 )
 from mlops_infra.pod.snapshots.history import History, borrowed_name, borrowed_to_bytes
 from mlops_infra.pod.snapshots.packs import PackError, in_parallel
-from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot, packs_name
+from mlops_infra.pod.snapshots.snapshot import FormatError, Piece, Snapshot, packs_name
 from mlops_infra.pod.snapshots.spool import Spool
 
 UNCHECKED_BYTES = 2**20
@@ -94,6 +95,8 @@ class Uploader:
         room = room_for_run(reported, staying=before + others)
         if size <= room.size:
             return room
+        if room.why == OTHERS_FILL_DISK:
+            return room._replace(size=max(room.size, UNCHECKED_BYTES))  # The earlier snapshots are not to blame.
         self.tidy(wanted, is_short=True)
         after = sum(self._own_packs().values())
         kept = sum(staying[pack] for pack in staying.keys() & self._own_packs().keys())
@@ -132,6 +135,8 @@ class Uploader:
 
     def make_room(self, why: str, wanted: Collection[str]) -> None:
         """Frees what it can after the store has run out of room, including what the failed upload has added."""
+        if why == OTHERS_FILL_DISK:
+            return
         own = self._own_packs()
         if self._room.has_figures and sum(own.get(digest, 0) for digest in self._sent) > UNCHECKED_BYTES:
             self._room.pause(why)
@@ -161,6 +166,29 @@ class Uploader:
         own = self._spool.origin.generation
         newest = generations(self.history.names).get(self._rank, [0])[-1]
         return attempt_of(newest) > attempt_of(own) if has_rounds(own) else newest > own
+
+    def is_taken_over(self) -> bool:
+        """Whether a later pod of this rank has begun, and may not have got what this one has stored.
+
+        That pod stores its mark before it reads the lists. So after a commit, one of the two sees the other.
+        """
+        self.history.list_again()
+        origin = self._spool.origin
+        return self.is_superseded() or last_start(self.history.names, origin.rank) > attempt_of(origin.generation)
+
+    def stored_contents(self, after: int) -> set[tuple[Piece, ...]]:
+        """Returns the pieces of each file that the newest whole snapshot has for this copy, with all of its packs.
+
+        A list counts only if its generation is above `after`.
+        """
+        self._own = None
+        packs = self.stored()
+        found = set()
+        for commit in self.history.commits(only_current=True):
+            for copy in commit.saved:
+                if copy.rank == self._rank and copy.generation > after:
+                    found |= {entry.pieces for entry in copy.snapshot.entries.values()}
+        return {pieces for pieces in found if all(piece.pack in packs for piece in pieces)}
 
     def tidy(self, wanted: Collection[str], *, is_short: bool = False, is_last: bool = False) -> None:
         """Deletes this copy's lists of snapshots that are not kept, and packs that neither a list nor `wanted` has."""

@@ -14,6 +14,7 @@ from mlops_infra.pod.saving.databases import JOURNALS, database_of, is_database
 from mlops_infra.pod.saving.in_place import InPlace
 from mlops_infra.pod.saving.scan import Scan, Scanner, Version
 from mlops_infra.pod.snapshots.files import is_cut_short, is_log, lease, open_for_reading
+from mlops_infra.pod.snapshots.home import place_of
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, parents_of
 
 PAUSE = 3
@@ -136,8 +137,9 @@ class Watch:
                 return False
             is_proven = closed_in_life.get(path) == version and path not in self._just_closed
             if self._open_at_signal.get(path) == version or (ending is Ending.KILLED and not is_proven):
-                return not is_database(self.top / path)
-            return is_cut_short(self.top / path)  # A launcher has killed its worker, or an exception has closed it.
+                return not is_database(place_of(path, self.top))
+            # A launcher has killed its worker, or an exception has closed it.
+            return is_cut_short(place_of(path, self.top))
 
         unfinished = {path for path, version in seen.changed.items() if is_unfinished(path, version)}
         return replace(seen, unfinished=seen.unfinished | unfinished, ending=ending)
@@ -159,7 +161,7 @@ class Watch:
         files = {path: version for path, version in changed.items() if version.kind == FILE and not is_log(path)}
         self._closed = {path: version for path, version in files.items() if self._is_closed(path, version)}
         now = self.clock()
-        databases |= {path for path in files.keys() - self._closed.keys() if is_database(self.top / path)}
+        databases |= {path for path in files.keys() - self._closed.keys() if is_database(place_of(path, self.top))}
         opened = {path: files[path] for path in files.keys() - self._closed.keys() - databases}
         in_place = self._changed_in_place(opened, changed, now)
         unfinished = frozenset(opened.keys() - in_place)
@@ -203,7 +205,8 @@ class Watch:
         databases = set()
         for journal in [path for path in changed if path.endswith(JOURNALS)]:
             database = database_of(journal)
-            if database not in scan.versions or changed[journal].kind != FILE or not is_database(self.top / database):
+            is_beside_file = database in scan.versions and changed[journal].kind == FILE
+            if not (is_beside_file and is_database(place_of(database, self.top))):
                 continue
             databases.add(database)
             version = changed.setdefault(database, scan.versions[database])
@@ -228,7 +231,7 @@ class Watch:
 
         self._in_place.note(opened, self._previous.scan.versions, now)
         found = frozenset(
-            path for path in self._in_place.paths(has_noted_progress) if not is_cut_short(self.top / path)
+            path for path in self._in_place.paths(has_noted_progress) if not is_cut_short(place_of(path, self.top))
         )
         recent = {path: at for path, at in self._was_in_place.items() if path not in opened and now < at + _DYING}
         self._was_in_place = recent | dict.fromkeys(found, now)
@@ -243,13 +246,13 @@ class Watch:
     def _deleted(self, scan: Scan) -> tuple[str, ...]:
         gone = self.code.keys() - scan.versions.keys()
         outermost = (path for path in gone if path.rpartition("/")[0] not in gone)
-        return tuple(sorted(path for path in outermost if not os.path.lexists(self.top / path)))
+        return tuple(sorted(path for path in outermost if not os.path.lexists(place_of(path, self.top))))
 
     def _is_closed(self, path: str, version: Version) -> bool:
         if self._closed.get(path) == version:
             return True
         try:
-            with open_for_reading(self.top / path) as file:
+            with open_for_reading(place_of(path, self.top)) as file:
                 return lease(file) and Version.of(os.fstat(file.fileno())) == version
         except (FileNotFoundError, NotADirectoryError, IsADirectoryError, BlockingIOError):
             return False

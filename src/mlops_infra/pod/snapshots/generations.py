@@ -4,6 +4,8 @@
     copies-COUNT               an empty mark: a generation counts only when this many copies have stored their part
     done-RANK-GENERATION       an empty mark: this copy has succeeded, and its last list is its part from then on
     lent                       an empty mark: another run shares packs of this one
+    started-RANK-ATTEMPT       an empty mark: a new pod of this rank no longer waits for the files of earlier ones
+    late-TIME[-RANK]/          the files of such an earlier pod, laid out like the artifacts of a run with one copy
 
 A generation is the number of the run's attempt, followed by eight digits for the round. Release 0.4 had no rounds and
 no marks. Its readers take the highest generation of each rank, and ignore the marks.
@@ -12,6 +14,7 @@ no marks. Its readers take the highest generation of each rank, and ignore the m
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
@@ -26,6 +29,8 @@ LENT_MARK = "lent"
 _LIST_NAME = re.compile(r"(\d+)-(\d+)\.json\.gz")
 _COPIES = re.compile(r"copies-(\d{1,4})")
 _DONE = re.compile(r"done-(\d+)-(\d+)")
+_STARTED = re.compile(r"started-(\d+)-(\d+)")
+LATE_NAME = r"late-[0-9-]+"
 
 
 class Parts(NamedTuple):
@@ -63,6 +68,26 @@ def copies_mark(count: int) -> str:
 
 def done_mark(rank: int, generation: int) -> str:
     return f"done-{rank}-{generation}"
+
+
+def started_mark(rank: int, attempt: int) -> str:
+    return f"started-{rank}-{attempt}"
+
+
+def last_start(names: Iterable[str], rank: int) -> int:
+    """Returns the highest attempt among the marks of a rank's new pods, or 0."""
+    return max((int(name[2]) for name in map(_STARTED.fullmatch, names) if name and int(name[1]) == rank), default=0)
+
+
+def late_name(rank: int, generation: int) -> str:
+    """Returns the name of a pod's late snapshot, for users and for the store. It has the pod's start in UTC."""
+    started = attempt_of(generation) if has_rounds(generation) else generation
+    name = time.strftime("late-%Y%m%d-%H%M%S", time.gmtime(started))
+    return f"{name}-{rank}" if rank else name
+
+
+def late_names(names: Iterable[str]) -> list[str]:
+    return sorted((name for name in names if re.fullmatch(LATE_NAME, name)), reverse=True)
 
 
 def generations(names: Iterable[str]) -> dict[int, list[int]]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.snapshots.generations import LAST_ROUND, Parts, all_parts, list_name, round_of
+from mlops_infra.pod.snapshots.generations import LAST_ROUND, Parts, all_parts, late_names, list_name, round_of
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError, Snapshot, packs_name
 
 _PACKS_FOLDER = re.compile(rf"(workspaces/[\w-]+/)?\d+/\w+/artifacts/{SNAPSHOTS}/packs-\d+")
@@ -114,6 +114,14 @@ class History:
         name = list_name(rank, generation)
         self.tracking.upload(f"{self.folder}/{name}", snapshot.to_bytes())
         self._lists[name] = snapshot
+
+    def late_commits(self) -> dict[str, Commit]:
+        """Returns by name the late snapshots of the last listing. One whose upload has just begun has no list yet."""
+        found = {}
+        for name in late_names(self.names):
+            for commit in History(self.tracking, f"{self.folder}/{name}").commits(only_current=True):
+                found[name] = commit
+        return found
 
     def borrowed(self, rank: int) -> dict[str, str]:
         """Returns the folder of each pack that a copy shares with earlier runs."""

@@ -17,6 +17,7 @@ from typing import BinaryIO, cast
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots.history import Saved
+from mlops_infra.pod.snapshots.home import HOME, is_in_home, place_of
 from mlops_infra.pod.snapshots.packs import (
     Packer,
     PackError,
@@ -91,22 +92,32 @@ def restore(
     top: Path,
     progress: Progress | None = None,
     take_local: TakeLocal | None = None,
+    *,
+    with_home: bool = True,
 ) -> dict[str, Stored]:
-    """Lays snapshots over the code. Where they disagree, the first one counts.
+    """Lays snapshots over the code, and over the home folder above it. Where they disagree, the first one counts.
 
     Returns the restored entries, each with the position of its snapshot in `saved`.
     """
     merged: dict[str, Stored] = {}
     for position, copy in enumerate(saved):
         for path, entry in sorted(copy.snapshot.entries.items()):
-            if not entry.is_partial and path not in merged and not collides(path, entry, merged):
+            is_wanted = not entry.is_partial and (with_home or not is_in_home(path))
+            if is_wanted and path not in merged and not collides(path, entry, merged):
                 merged[path] = Stored(position, entry)
         for path in copy.snapshot.deleted:
-            if not any((top / parent).is_symlink() for parent in parents_of(path)):
+            if path != HOME and not any(place_of(parent, top).is_symlink() for parent in parents_of(path)):
                 with suppress(NotADirectoryError):
-                    remove(top / path)
-    entries = {path: stored.entry for path, stored in merged.items()}
+                    remove(place_of(path, top))
+    entries = {path: stored.entry for path, stored in merged.items() if not is_in_home(path)}
     fetch_entries(tracking, entries, saved, top, progress, take_local=take_local)
+    start = f"{HOME}/"
+    if in_home := {path[len(start) :]: stored.entry for path, stored in merged.items() if path.startswith(start)}:
+
+        def take_into_home(path: str, entry: Entry) -> bool:
+            return take_local is not None and take_local(start + path, entry)
+
+        fetch_entries(tracking, in_home, saved, top.parent, progress, take_local=take_into_home)
     return merged
 
 

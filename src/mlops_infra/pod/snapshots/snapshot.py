@@ -19,6 +19,8 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from mlops_infra.pod.snapshots.home import HOME, is_in_home
+
 FORMAT = 1
 SNAPSHOTS = "snapshots"
 """The folder among a run's artifacts."""
@@ -31,6 +33,7 @@ _LARGEST_LIST, _LONGEST_PATH = 2**29, 8192
 _LATER_FIELDS = ("in_place", "began")
 """They are in a second member of the gzip file. Release 0.4 reads only the first, and refuses unknown fields there."""
 _ELSEWHERE = "project-files"
+_SHOWN_HOME = "home-files"
 _ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 
 
@@ -70,7 +73,7 @@ class Stored(NamedTuple):
 
 @dataclass(frozen=True)
 class Snapshot:
-    """The list of a folder at one moment. Paths are relative to the top of the project."""
+    """The list of a folder at one moment. Paths are relative to the top of the project, or begin with HOME."""
 
     entries: dict[str, Entry] = field(default_factory=dict)
     packs: dict[str, int] = field(default_factory=dict)
@@ -213,16 +216,35 @@ def _is_same(first: Entry, second: Entry) -> bool:
     return (first.kind, first.pieces, first.target) == (second.kind, second.pieces, second.target)
 
 
+def shown_home(snapshot: Snapshot) -> str:
+    """Returns the folder in which `shown` has the files of the home folder; nothing if there are none."""
+    if HOME not in snapshot.entries:
+        return ""
+    return _free_name(_SHOWN_HOME, _names_in_outputs(snapshot))
+
+
+def _names_in_outputs(snapshot: Snapshot) -> set[str]:
+    start = "" if snapshot.outputs == "." else f"{snapshot.outputs}/"
+    return {path[len(start) :].partition("/")[0] for path in snapshot.entries if path.startswith(start)}
+
+
+def _free_name(name: str, taken: Collection[str]) -> str:
+    while name in taken:
+        name = f"_{name}"
+    return name
+
+
 def _shown_entries(snapshot: Snapshot) -> dict[str, Entry]:
     """Returns the entries with `outputs/` at the top. What was beside it is there too, unless its name is taken."""
     start = f"{snapshot.outputs}/"
-    taken = {path[len(start) :].partition("/")[0] for path in snapshot.entries if path.startswith(start)}
-    elsewhere = _ELSEWHERE
-    while elsewhere in taken:
-        elsewhere = f"_{elsewhere}"
-    taken.add(elsewhere)
+    taken = _names_in_outputs(snapshot)
+    elsewhere = _free_name(_ELSEWHERE, taken)
+    home = shown_home(snapshot)
+    taken |= {elsewhere, home}
 
     def name_of(path: str) -> str:
+        if home and is_in_home(path):
+            return home + path[len(HOME) :]
         if snapshot.outputs == ".":
             return path
         if is_inside(path, snapshot.outputs):

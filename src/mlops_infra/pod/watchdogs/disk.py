@@ -9,14 +9,13 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, WORK
+from mlops_infra.pod.common.environment import WORK
+from mlops_infra.pod.common.reserves import Reserves
 from mlops_infra.pod.common.text import size_text, some_of
 from mlops_infra.pod.common.web import RequestError
 
 _LARGE = 10 * 2**20
 _OF_INSTALLERS = ("pip", "uv", "pypoetry", "pdm", "conda", "rattler", "pre-commit")
-_SHORT = 0.25
-"""The free part of a disk below which the kubelet may soon evict pods."""
 
 
 def _used_by(paths: Iterable[Path]) -> int:
@@ -35,7 +34,7 @@ def watch_disk(scratch: Iterable[Path], take_blame: Callable[[], None]) -> None:
     """
     while True:
         disk = shutil.disk_usage(WORK)
-        if disk.free > disk.total * _SHORT:
+        if disk.free > Reserves.in_pod(disk.total).warning:
             time.sleep(0.5)
             continue
         began = time.monotonic()
@@ -46,32 +45,19 @@ def watch_disk(scratch: Iterable[Path], take_blame: Callable[[], None]) -> None:
         time.sleep(max(5, 20 * (time.monotonic() - began)))
 
 
-class Home:
-    """Names the files that the program leaves in HOME, which is above the project's folder."""
+class HomeCache:
+    """Names what is large in ~/.cache, which is not saved. Some projects keep their checkpoints there."""
 
     def __init__(self, say: Callable[[str], None]) -> None:
         self._say = say
         self._named: set[Path] = set()
 
     def name_large_files(self) -> None:
-        self._name(_large([path for path in (*self._visible(), *self._cached()) if path not in self._named]))
-
-    def name_all_files(self) -> None:
-        self._name([*self._visible(), *_large(self._cached())])
-
-    def _visible(self) -> list[Path]:
-        """Returns what is in HOME, without hidden files: those are the settings and caches of libraries."""
-        return [path for path in sorted(WORK.iterdir()) if path not in (CODE, ENVIRONMENT) and path.name[0] != "."]
-
-    def _cached(self) -> list[Path]:
-        """Returns what is in ~/.cache, where some projects keep their checkpoints."""
-        return [path for path in sorted(WORK.glob(".cache/*")) if path.name not in _OF_INSTALLERS]
-
-    def _name(self, paths: list[Path]) -> None:
-        if paths:
+        cached = [path for path in sorted(WORK.glob(".cache/*")) if path.name not in _OF_INSTALLERS]
+        if paths := _large(path for path in cached if path not in self._named):
             names = some_of(f"~/{path.relative_to(WORK)}" for path in paths)
             self._say(
                 f"not kept, because it is outside the project's folder: {names} ({size_text(_used_by(paths))}). "
                 "To keep such files, write them to outputs/."
             )
-        self._named.update(paths)
+            self._named.update(paths)

@@ -23,6 +23,9 @@ def remove(workspace: Workspace, folders: Sequence[str], paths: Sequence[str], v
     """Answers `ask_to_remove`. Raises if the store fails, and FormatError."""
     if any(map(workspace.is_in_use, folders)):
         return Answer(problem=IS_NEEDED)
+    own = tuple(f"{folder}/" for folder in folders)
+    late = [folder for folder in workspace.runs if folder.startswith(own)]
+    folders = [*folders, *late]
     removal = _Removal(workspace, paths)
     for folder in folders:
         removal.add(folder)

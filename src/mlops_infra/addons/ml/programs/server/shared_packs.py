@@ -5,10 +5,12 @@ from collections.abc import Collection, Iterator
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.protected import location_of
+from mlops_infra.pod.snapshots.generations import LATE_NAME
 from mlops_infra.pod.snapshots.history import borrowed_from_bytes, borrowed_name
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
 
-RUN = r"(?P<run>(?:workspaces/[^/]+/)?[0-9]+/[0-9a-f]{32}/artifacts)"
+RUN = rf"(?P<run>(?:workspaces/[^/]+/)?[0-9]+/[0-9a-f]{{32}}/artifacts(?:/{SNAPSHOTS}/{LATE_NAME})?)"
+"""The artifacts of a run, or the folder of one of its late snapshots, which is laid out in the same way."""
 PACK = re.compile(rf"{RUN}/{SNAPSHOTS}/packs-(?P<rank>[0-9]+)/(?P<digest>[0-9a-f]{{64}})")
 BORROWED = re.compile(rf"{RUN}/{SNAPSHOTS}/borrowed-(?P<rank>[0-9]+)\.json")
 _LARGEST = 2**24

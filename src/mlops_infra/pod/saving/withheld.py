@@ -1,0 +1,64 @@
+"""Finds the files of the home folder that are not saved, because they hold a key or a secret of the run."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from typing import BinaryIO, NamedTuple
+
+from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.common.run_login import PASSWORD, SECRET_KEY
+from mlops_infra.pod.common.secret_files import SECRET_NAME, SETTINGS_TAG, has_secret_text
+from mlops_infra.pod.snapshots.packs import digest_of
+
+_SHORTEST = 8
+"""A shorter value would be found in many files by chance."""
+_START = 3
+_READ_AT_ONCE = 2**22
+_LONGEST_KEY_TEXT = 1024
+
+
+class Fingerprint(NamedTuple):
+    """What finds a secret's value without being it, so that it can lie on the node for the keeper."""
+
+    name: str
+    start: str
+    """Its first bytes, in hex."""
+    size: int
+    digest: str
+
+    def is_in(self, content: bytes) -> bool:
+        start = bytes.fromhex(self.start)
+        position = content.find(start)
+        while position >= 0:
+            if digest_of(content[position : position + self.size]) == self.digest:
+                return True
+            position = content.find(start, position + 1)
+        return False
+
+
+def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:
+    """Returns those of the user's secrets, and of the logins that the platform gives to a run."""
+    names = set(recipe.secrets) - set(recipe.tags.get(SETTINGS_TAG, "").split(","))
+    found = []
+    for name in sorted(names | {PASSWORD, SECRET_KEY, "JUPYTER_TOKEN"}):
+        value = os.fsencode(variables.get(name, "").strip())
+        if len(value) >= _SHORTEST:
+            found.append(Fingerprint(name, value[:_START].hex(), len(value), digest_of(value)))
+    return found
+
+
+def why_withheld(path: str, file: BinaryIO, part: range, secrets: Sequence[Fingerprint]) -> str:
+    """Searches a part of a file, with what a secret may have before it. Returns nothing if the file can be saved."""
+    if SECRET_NAME.search(path):
+        return "it has the name of a file with secrets"
+    overlap = max([_LONGEST_KEY_TEXT, *(secret.size for secret in secrets)])
+    for position in part[::_READ_AT_ONCE]:
+        start = max(position - overlap, 0)
+        content = os.pread(file.fileno(), position + _READ_AT_ONCE - start, start)
+        for secret in secrets:
+            if secret.is_in(content):
+                return f"it has the value of {secret.name}"
+        if has_secret_text(content):
+            return "it has a private key or a login"
+    return ""
