@@ -25,6 +25,7 @@ from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMEN
 from mlops_infra.pod.common.job import (
     DISK_REMEDY,
     MEMORY_REMEDY,
+    SCHEDULE_TAG,
     WAITS,
     Job,
     RunError,
@@ -252,6 +253,8 @@ class Agent:
     def supervise(self, keeping: Keeping, script: str) -> int:
         """Starts the program, has what it writes saved, and returns its exit code."""
         program = self.program
+        if self.recipe.image and SCHEDULE_TAG in self.recipe.tags:
+            self.log.say(f"its image is {self.recipe.image}")
         keeping.prepare_saving(program)
         program.start(script, self.log.add)
         while not program.started.wait(2):

@@ -91,8 +91,9 @@ class Note:
             return f"its last files wait on {node}, which has not reported since {time_text(self.time)}"
         if not self.why:
             return f"its last files are being saved from {node}"
-        files = "some of its files" if self.is_aside else "its latest files"
-        return f"{files} are not saved yet, because {self.why}; they wait on {node}"
+        if self.is_aside:
+            return f"some of its files are not saved, because {self.why}; they wait on {node}"
+        return f"its latest files are not saved yet, because {self.why}; they wait on {node}"
 
 
 def why_full(room: StoreRoom) -> str:
