@@ -1,6 +1,6 @@
 """The node keeper: it prunes the caches of all namespaces, and saves the results that runs had to leave on its node.
 
-It also frees the pods of other nodes that are lost.
+It also keeps new runs away from a short disk, and frees the pods of other nodes that are lost.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from mlops_infra.pod.watchdogs.reserve import ReserveWatch
 
 _LOGINS = Path("/etc/mlops/logins")
 _WATCHED_EVERY, _MEASURED_EVERY = 2, 300
+_PUBLISHED_EVERY = 30
 _UPLOADS_AT_ONCE = 4
 _SHORTEST_REST, _LONGEST_REST = 10, 60
 """Seconds between two measurements while the disk stays full."""
@@ -196,6 +197,23 @@ def watch_other_nodes(namespaces: list[str], labels: list[str]) -> None:
         time.sleep(nodes.pause())
 
 
+def publish_state(settings: Json) -> None:
+    """Runs for as long as the pod does."""
+    from mlops_infra.pod.common.api import Api
+    from mlops_infra.pod.common.metrics import MetricsServer
+    from mlops_infra.pod.watchdogs.node_state import NeededImages, NodeMetrics, ShortDiskLabel
+
+    node = os.environ["NODE"]
+    apis = [Api(namespace) for namespace in settings["runs"]]
+    folders = [Path(folder) for folder in settings["runs"].values()]
+    images = NeededImages(apis, node, settings["pod_labels"], Path(settings["reports"], "images"))
+    metrics = NodeMetrics(apis, node, folders)
+    MetricsServer(settings["metrics_port"], metrics.page).serve_in_background()
+    for name, work in (("listing needed images", images.update), ("reading the notes", metrics.read_waiting)):
+        Thread(target=repeat, args=(name, work, _PUBLISHED_EVERY), daemon=True).start()
+    repeat("labelling the node", ShortDiskLabel(Api(), node, folders, say).update, _WATCHED_EVERY)
+
+
 def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
     troubles = Troubles()
     while True:
@@ -215,6 +233,8 @@ def main() -> None:
         job = (f"{namespace}: saving results", partial(save_results, namespace, runs[namespace], cache), _WATCHED_EVERY)
         Thread(target=repeat, args=job, daemon=True).start()
     Thread(target=watch_other_nodes, args=(list(caches), settings["pod_labels"]), daemon=True).start()
+    job = ("publishing the node's state", partial(publish_state, settings), _PUBLISHED_EVERY)
+    Thread(target=repeat, args=job, daemon=True).start()
     watch = CacheWatch(caches, runs, settings["cache_size"], Path(settings["reports"], "caches.json"))
     repeat("watching the caches", watch.look, _WATCHED_EVERY)
 

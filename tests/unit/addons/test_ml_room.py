@@ -6,15 +6,21 @@ from types import SimpleNamespace
 import pytest
 from botocore.exceptions import ClientError
 
+from ml_cluster import cluster
 from mlflow_programs import MemoryS3
 from mlops_infra.addons.ml.programs.keeper.room_report import bucket_caps, disk_report, report_of
 from mlops_infra.addons.ml.programs.server import room, sizes
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.addons.ml.programs.server.sizes import UnknownError
 from mlops_infra.addons.ml.programs.server.usage import usage_of
+from mlops_infra.addons.ml.status import MlState, Volume, full_disks
+from mlops_infra.addons.ml.view import state_text
+from mlops_infra.client.base.failures import explained
+from mlops_infra.model.sections.ml import GARAGE
 from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, obstacle
 from mlops_infra.pod.common.store_room import StoreRoom
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.ui.console import Style
 
 RUN = "workspaces/vision/1/a/artifacts"
 TEAM = {"bucket": 100, "quota": 1000, "counts_artifacts": True}
@@ -160,3 +166,23 @@ def test_a_refusal_names_the_full_disk_and_says_whether_deleting_helps(server, l
     said = server.room.why_full()
     assert StoreRoom.of_refusal(said) == StoreRoom(disk=disk, deleting_helps=helps)
     assert "store is full" in said and ("disk is full" in said) == bool(disk)
+
+
+@pytest.mark.parametrize(
+    ("objects", "free", "said"),
+    [(1, 600, ""), (1, 80, "2.0 GiB more are free. Other files fill it"), (3000, 80, "Its objects fill much of it")],
+)
+def test_ml_status_says_that_a_disk_is_full(objects, free, said):
+    """The sizes are GiB."""
+    made = cluster().with_ml_store(GARAGE)
+    claims = {f"data-{GARAGE}-0": "w1", "postgres-1": "w2"}
+    volumes = tuple(Volume(claim, node, "", 0, 0) for claim, node in claims.items())
+    measured = "".join(f"{claim} {objects << 20} {free << 20} {4000 << 20}\n" for claim in claims)
+    state = MlState((), volumes, (), full_disks=tuple(full_disks(made, volumes, measured)))
+    text = state_text(state, Style(False))
+    assert said in text and text.count("The disk is full on w") == bool(said) != state.is_healthy
+
+
+def test_a_user_whose_upload_is_refused_is_told_of_the_disk():
+    error = explained(RequestError("", 400, StoreRoom(disk="w1", deleting_helps=False).refusal))
+    assert error.brief == "The disk is full on w1" and "will not help" in error.details

@@ -442,6 +442,21 @@ def test_no_run_is_stopped_when_something_else_fills_the_disk(node):
     assert not stopped(node)
 
 
+def test_a_run_that_keeps_writing_to_a_disk_that_others_have_filled_is_stopped(node):
+    fill(node.runs, "quiet/1", "quiet/2", "quiet/3", "quiet/4", "writing/1")
+    node.look()
+    node.room = -10 * SIZE
+    node.look(after=2)
+    fill(node.runs, "writing/2")
+    node.look(after=2)
+    assert not stopped(node), "a run can still write its model"
+    fill(node.runs, "writing/3", "writing/4")
+    node.look(after=2)
+    assert stopped(node) == ["writing"]
+    node.look(after=20)
+    assert stopped(node) == ["writing"]
+
+
 def test_a_run_that_has_ended_in_time_is_not_blamed_for_the_next(node):
     node.room = 6 * SIZE
     node.look()

@@ -550,6 +550,7 @@ CASES: tuple[Case, ...] = (
     Case("MlCopiesMissing", *({**one, 'SeaweedFS_master_replica_placement_mismatch{pod="objects-0",id="1"}': "1x60"} for one in _both('SeaweedFS_master_is_leader{pod="objects-0"}', "1x60", "0x60")), at="40m"),
     Case("MlObjectStoreFilling", *({**one, 'SeaweedFS_volumeServer_resource{node="w1",type="used"}': "85x60"} for one in _both('SeaweedFS_volumeServer_resource{node="w1",type="avail"}', "35x60", "38x60"))),
     Case("MlObjectStoreFilling", *({**one, 'garage_local_disk_total{namespace="mlops-ml",node="w1"}': "100x60"} for one in _both('garage_local_disk_avail{namespace="mlops-ml",node="w1"}', "29x60", "31x60"))),
+    Case("MlObjectStoreFilling", *({**one, 'garage_local_disk_total{namespace="mlops-ml",node="w1"}': "4e12x60"} for one in _both('garage_local_disk_avail{namespace="mlops-ml",node="w1"}', "12e10x60", "6e11x60"))),
     Case("MlObjectStoreNearLimit", *({**one, 'mlops_infra_ml_store_limit_bytes{node="m1"}': "100x60"} for one in _both('mlops_infra_ml_store_bytes{node="m1",bucket="a"}', "81x60", "79x60"))),
     Case("MlCopiesMissing", *_both('block_resync_errored_blocks{namespace="mlops-ml",node="w1"}', "1x60", "0x60"), at="40m"),
     Case("MlCopiesMissing", *_both('cluster_healthy{namespace="mlops-ml",node="w1"}', "0x60", "1x60"), at="40m"),
@@ -572,6 +573,8 @@ CASES: tuple[Case, ...] = (
     Case("MlScheduleFailed", *({**one, 'kube_job_created{job_name="scheduled-a-1"}': "200x60", 'kube_job_failed{job_name="scheduled-a-1",condition="true"}': "1x60", 'kube_job_complete{job_name="scheduled-a-2",condition="true"}': "1x60"} for one in _both('kube_job_created{job_name="scheduled-a-2"}', "100x60", "300x60"))),
     Case("MlScheduleLate", *({**one, 'kube_cronjob_next_schedule_time{cronjob="scheduled-a"}': "60x60", 'kube_cronjob_info{cronjob="scheduled-a",timezone="UTC"}': "1x60"} for one in _both('kube_cronjob_status_active{cronjob="scheduled-a"}', "0x60", "1x60"))),
     Case("MlScheduleLate", *_both('kube_job_status_active{job_name="scheduled-a-1"}', "0x60", "1x60")),
+    Case("MlNodeDiskShort", *_both('mlops_node_disk_is_short{node="w1"}', "1x60", "0x60")),
+    Case("MlResultsWait", *_both('mlops_node_unsaved_results{node="w1",team="a",run="0123abcd",person="ada"}', "1x60", "1x20 stale")),
     Case("LogStoreDown", *_both('log_store_used_bytes{job="logging"}', "1x2 stale", "1x60")),
     Case("LogStoreFull", *_both('log_store_read_only{job="logging",node="w1"}', "1x60", "0x60")),
     *(

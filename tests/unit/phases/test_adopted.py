@@ -74,7 +74,7 @@ def test_a_joining_node_gets_the_settings_that_fit_its_own_host(cluster, make, h
         return {one["name"]: one["value"] for one in registration["kubeletExtraArgs"]}
 
     own = {"cgroup-driver": "systemd", "resolv-conf": "/var/lib/mlops-infra/resolv.conf"}
-    assert flags(cluster) == flags(make()) | own
+    assert flags(cluster) | {"config-dir": "/etc/mlops-infra/kubelet"} == flags(make()) | own
     assert not own.keys() & flags(make())
 
 

@@ -43,4 +43,4 @@ def test_the_files_of_the_kubelet_are_written_whole(cluster, context, text):
     written = document_in(put.content.decode())
     assert (written["kind"], written["staticPodPath"]) == ("KubeletConfiguration", "/etc/kubernetes/manifests")
     (put,) = changes(cluster, context, FLAGS_FILE, text)["kubelet-flags"].actions
-    assert put.content == b'KUBELET_KUBEADM_ARGS="--node-ip=10.0.0.11 "\n'
+    assert put.content == b'KUBELET_KUBEADM_ARGS="--node-ip=10.0.0.11 --config-dir=/etc/mlops-infra/kubelet "\n'

@@ -202,6 +202,7 @@ def test_the_nodes_name_and_address_are_those_of_the_file(make: Callable[..., Cl
     assert init["nodeRegistration"]["kubeletExtraArgs"] == [
         {"name": "hostname-override", "value": "m"},
         {"name": "node-ip", "value": "10.0.0.2"},
+        {"name": "config-dir", "value": "/etc/mlops-infra/kubelet"},
     ]
 
 

@@ -14,7 +14,8 @@ from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.host.runtime import runtime_phase
 
 HOST = "worker-1"
-KUBEADMS = 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///run/c.sock --node-ip=10.0.0.21 --v=2"\n'
+REST = '--v=2 --config-dir=/etc/mlops-infra/kubelet"\n'
+KUBEADMS = f'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///run/c.sock --node-ip=10.0.0.21 {REST}'
 
 
 def change(cluster: Cluster, context: PhaseContext, text: str = KUBEADMS, hostname: str = HOST) -> Change | None:
@@ -45,7 +46,7 @@ def test_a_new_address_reaches_the_kubelet_and_the_pods_that_have_it(
     moved = make(hosts={"masters": masters, "workers": [{"name": HOST, "address": "10.0.7.7"}]})
     made = change(moved, context)
     assert written(made) == (
-        'KUBELET_KUBEADM_ARGS="--node-ip=10.0.7.7 --container-runtime-endpoint=unix:///run/c.sock --v=2"\n'
+        f'KUBELET_KUBEADM_ARGS="--node-ip=10.0.7.7 --container-runtime-endpoint=unix:///run/c.sock {REST}'
     )
     assert made is not None
     assert made.diff == "--node-ip: 10.0.0.21 → 10.0.7.7"

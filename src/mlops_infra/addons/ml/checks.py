@@ -150,10 +150,10 @@ _CHECKS = (
     ),
     alert_check(
         ADDON, "ml.copies", "Has every object all its copies, and is there space for more?",
-        "Garage refuses uploads beyond `ml.volume`, and when a disk has only a fifth free.",
+        "Garage refuses uploads beyond `ml.volume`, and those that would take the reserve of a disk.",
         {
             "MlCopiesMissing": ("objects lack a copy", "an instance is down, or cannot store its blocks"),
-            "MlObjectStoreFilling": ("the object store runs out of space", "less than 30% of its disk is free"),
+            "MlObjectStoreFilling": ("the object store runs out of space", "its disk is near the reserve"),
             "MlObjectStoreNearLimit": ("the objects near their limit, as seen", "they take 80% of `ml.volume`"),
         },
         "ml.objects", "host.disk", remedy="mlops-infra ml status",

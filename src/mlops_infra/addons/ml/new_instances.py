@@ -47,13 +47,13 @@ def room_findings(now: Situation, size: int, *, without: Collection[str]) -> Ite
         if (space := parse_space(answer.stdout if answer else "").get("disk")) is None:
             brief = "it may get an instance of Garage, and its free space cannot be read"
             yield PreflightFinding(node, "refuse", brief, "", f"mlops-infra doctor; or: kubectl cordon {node}")
-        elif size > max(space.room, 0):
+        elif size > (room := max(space.room_in(now.cluster), 0)):
             yield PreflightFinding(
                 node,
                 "refuse",
                 f"it may get an instance of Garage, with {size / 2**30:.1f} GiB of objects, "
-                f"and has room for only {max(space.room, 0) / 2**30:.1f} GiB",
-                "Garage leaves a fifth of each disk and 2 GiB free.",
+                f"and has room for only {room / 2**30:.1f} GiB",
+                "Garage leaves the reserve of each disk free.",
                 "free some space there, or choose other nodes with `ml.object_store_nodes` and run `mlops-infra up`",
             )
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from mlops_infra.addons.ml.object_store import store_of_claim
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import quantity
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.eviction import reserves_of
 from mlops_infra.model.sections.ml import Ml
+from mlops_infra.pod.common.reserves import Reserves, Threshold
 
 __all__ = ["Space", "check_room", "parse_space", "space_of"]
-
-_RESERVE, _MARGIN = 0.2, 2 * 2**30
-"""What the keeper's quotas leave free on a disk (programs/keeper/garage.py)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,8 +26,11 @@ class Space:
 
     @property
     def room(self) -> int:
+        return self.free - Reserves(self.total, Threshold()).uploads
+
+    def room_in(self, cluster: Cluster) -> int:
         """The bytes that Garage would still take on this disk."""
-        return int(self.free - self.total * _RESERVE) - _MARGIN
+        return self.free - reserves_of(cluster, self.total).uploads
 
 
 def parse_space(text: str) -> dict[str, Space]:
@@ -49,6 +52,6 @@ def check_room(size: int, ml: Ml, rooms: Iterable[int]) -> None:
     if size > (least := max(min(rooms, default=size), 0)):
         raise InfraError(
             f"{brief}, and a node has room for only {least / 2**30:.1f} GiB",
-            cause="Garage leaves a fifth of each disk and 2 GiB free",
+            cause="Garage leaves the reserve of each disk free",
             remedy="Free some space: mlops-infra ml status shows the disks.",
         )

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.addons.ml.database import CLUSTER
-from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
+from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of, store_of_claim
 from mlops_infra.addons.ml.registry import REGISTRY
 from mlops_infra.addons.ml.room import parse_space
 from mlops_infra.addons.ml.shared import NAMESPACE, has_dump, public_host
@@ -29,8 +29,10 @@ from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object, node_of_volume
 from mlops_infra.kube.queue import QueuedJob
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.ml import SEAWEEDFS
+from mlops_infra.pod.common.store_room import does_deleting_help
 
-__all__ = ["MlState", "Service", "TeamStorage", "Volume", "read_state"]
+__all__ = ["FullDisk", "MlState", "Service", "TeamStorage", "Volume", "read_state"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +54,15 @@ class Volume:
     path: str
     used: int | None
     free: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class FullDisk:
+    """A disk of the object store whose reserve lacks `missing` bytes."""
+
+    node: str
+    missing: int
+    deleting_helps: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,10 +91,11 @@ class MlState:
     """The objects that the last dump lacks; None if its pod does not answer."""
     teams: tuple[TeamStorage, ...] | None = ()
     """None if MLflow does not tell."""
+    full_disks: tuple[FullDisk, ...] = ()
 
     @property
     def is_healthy(self) -> bool:
-        return all(0 < one.wanted <= one.ready for one in self.services)
+        return not self.full_disks and all(0 < one.wanted <= one.ready for one in self.services)
 
 
 def read_state(platform: Platform) -> MlState:
@@ -105,7 +117,19 @@ def read_state(platform: Platform) -> MlState:
         if cluster.ml.has_stores:
             measured = at_api(platform.context, platform.transport, tool(cluster, "space"), InfraError(""), deadline=20)
     services, volumes = tuple(_services(cluster, api, streaming)), tuple(_volumes(api, measured))
-    return MlState(services, volumes, jobs_in(api), _left_out(platform, cluster), _teams(platform, cluster))
+    full = tuple(full_disks(cluster, volumes, measured))
+    return MlState(services, volumes, jobs_in(api), _left_out(platform, cluster), _teams(platform, cluster), full)
+
+
+def full_disks(cluster: Cluster, volumes: Iterable[Volume], measured: str) -> Iterator[FullDisk]:
+    """`measured` is the output of the tool's command `space`. SeaweedFS keeps no reserve."""
+    spaces = parse_space(measured)
+    for volume in volumes:
+        space = spaces.get(volume.claim)
+        if space is None or store_of_claim(volume.claim) != cluster.ml_store or cluster.ml_store == SEAWEEDFS:
+            continue
+        if (missing := -space.room_in(cluster)) > 0:
+            yield FullDisk(volume.node, missing, does_deleting_help(space.used, space.total - space.free, missing))
 
 
 def _teams(platform: Platform, cluster: Cluster) -> tuple[TeamStorage, ...] | None:

@@ -10,7 +10,7 @@ from mlops_infra.addons.ml.former_team import TeamData, TeamDataDeleted
 from mlops_infra.addons.ml.migrate import Migration, OldData, OldDataDeleted
 from mlops_infra.addons.ml.needs import remedy_for
 from mlops_infra.addons.ml.restore import MlRestore
-from mlops_infra.addons.ml.status import MlState, Service
+from mlops_infra.addons.ml.status import FullDisk, MlState, Service
 from mlops_infra.kube.queue import QueuedJob, amount_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
 from mlops_infra.pod.common.text import size_text
@@ -40,6 +40,7 @@ def state_text(state: MlState, style: Style) -> str:
     is_idle = all(one.used is None for one in state.volumes)
     volumes = [(v.claim, v.node, size_text(v.used), size_text(v.free), v.path * is_idle) for v in state.volumes]
     parts.append(table([("VOLUME", "NODE", "USED", "FREE", "DIRECTORY"), *volumes], style))
+    parts.append([_full_disk_text(disk, style) for disk in state.full_disks])
     parts.append(_team_lines(state, style))
     jobs = [
         (j.namespace, j.name, "waits" if j.reason else "runs", j.since[:16].replace("T", " "), _asks(j))
@@ -51,6 +52,14 @@ def state_text(state: MlState, style: Style) -> str:
         parts.append([*left_out_lines("the last backup", state.left_out, style), RENAME_OBJECTS])
     parts.append([] if state.is_healthy else [f"{style.warn('try:')} mlops-infra doctor"])
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def _full_disk_text(disk: FullDisk, style: Style) -> str:
+    full = style.bad(f"The disk is full on {disk.node}")
+    advice = "Other files fill it, so deleting results will not help: `mlops-infra doctor` names them."
+    if disk.deleting_helps:
+        advice = "Its objects fill much of it: `mlops usage` shows whose they are."
+    return f"{full}: the object store takes no uploads there until {size_text(disk.missing)} more are free. {advice}"
 
 
 def _team_lines(state: MlState, style: Style) -> list[str]:

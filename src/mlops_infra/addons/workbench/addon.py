@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
 __all__ = ["ADDON"]
 
+_ENDPOINT_PRIORITY = "mlops-endpoint"
 _CA = "workbench.ca_file"
 _USERS = """\
 root:x:0:0::/root:/bin/sh
@@ -217,6 +218,7 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
             yield from manifests(
                 "workbench/tokens", cluster, accounts=[*_RIGHTS, contract.LAUNCH_ACCOUNT], groups=_GROUPS
             )
+        yield from manifests("workbench/priority", cluster, name=_ENDPOINT_PRIORITY)
         yield from node_keeper_objects(Stores(cluster, context))
 
 

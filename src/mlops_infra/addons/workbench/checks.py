@@ -18,7 +18,7 @@ from mlops_infra.doctor.probes import CONTAINERS, SYSTEM
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addon.waiting_files import NOTES, SAVE_THEM, noted
+from mlops_infra.phases.addon.waiting_files import NOTES, noted
 from mlops_infra.pod.common.text import some_of
 
 __all__ = ["CHECKS"]
@@ -61,8 +61,8 @@ def _keeper(view: View, _: str) -> Verdict:
 
 @Check.named("workbench.caches", Severity.WARNING, roles=NODES, needs=_cache_needs, depends_on=("workbench.keeper",))
 def _caches(view: View, host: str) -> Verdict:
-    """Do the caches of `mlops` leave the disk its reserve? The node keeper deletes what it can when less than a fifth
-    of the disk and 2 GiB are free, but neither what is in use nor unsaved results. Its last report is read."""
+    """Do the caches of `mlops` leave the disk its reserve? The node keeper deletes what it can before the reserve is
+    touched, but neither what is in use nor unsaved results. Its last report is read."""
     if not _has_caches(view.cluster, view.cluster.host_named(host)):
         return OK
     facts = view.facts(host)
@@ -111,7 +111,8 @@ def _unsaved(view: View, _: str) -> Verdict:
     return Finding(
         f"files of runs wait on their nodes: {some_of((str(files) for files, _ in stuck), 3)}",
         "\n".join(str(files) for files, _ in stuck),
-        f"the node keeper has not been able to store them. {SAVE_THEM}",
+        "the node keeper has not been able to store them, and keeps them. Free the disk or the storage that is full, "
+        "and it saves them within a minute. Or their team gives them up with `mlops rm ID --unsaved`",
         "mlops-infra ml status",
     )
 

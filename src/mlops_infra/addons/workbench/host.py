@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from mlops_infra.addons.workbench.needed_images import image_pins
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import plain_templates
@@ -33,13 +35,16 @@ WantedBy=multi-user.target
 """
 
 
-def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:
+def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     name, nodes = HOSTS_PHASE, cluster.pod_nodes if cluster.workbench.enabled else ()
-    steps = (Step(name, one.name, _resources(cluster), needs=frozenset({StepId("hosts", one.name)})) for one in nodes)
+    steps = (
+        Step(name, one.name, _resources(cluster, context, one), needs=frozenset({StepId("hosts", one.name)}))
+        for one in nodes
+    )
     return Phase(name, "Workbench on nodes", tuple(steps), FailurePolicy(1.0))
 
 
-def _resources(cluster: Cluster) -> tuple[Resource, ...]:
+def _resources(cluster: Cluster, context: PhaseContext, host: Host) -> tuple[Resource, ...]:
     restart, scripts = restart_unit(_UNIT), plain_templates("workbench/tools", ".sh")
     return (
         # The pods' user ID has no name on the hosts. The parent keeps the hosts' users out.
@@ -52,4 +57,5 @@ def _resources(cluster: Cluster) -> tuple[Resource, ...]:
         *(File(f"{_SCRIPTS}/{name}", text, mode=0o755, notifies=(restart,)) for name, text in scripts.items()),
         File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
         UnitState(_UNIT, enabled=True, active=True),
+        *image_pins(cluster, context, host, f"{REPORTS}/images"),
     )

@@ -18,6 +18,7 @@ from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.pod.common import contract, shipping
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import ID
+from mlops_infra.pod.common.short_disk import SHORT_DISK
 from mlops_infra.pod.jobs.schedule import STARTS
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]
@@ -32,6 +33,7 @@ UNSAVED_RULE = {
 }
 """The right to note which results wait on a node."""
 _LOST_PODS_RULE = {"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "delete"]}
+_METRICS_PORT = 9100
 _PROGRAM = "mlops_infra.pod.node_keeper"
 
 
@@ -50,6 +52,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         "runs": {name: folder.inside for name, folder in runs.items()},
         "cache_size": size_of(cluster.workbench.cache_size),
         "reports": reports.inside,
+        "metrics_port": _METRICS_PORT,
         "pod_labels": [ID, STARTS, ENDPOINT],
     }
     programs = shipping.Programs(_PROGRAM)
@@ -62,7 +65,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         "workbench/node-keeper", cluster,
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,
         rules=[UNSAVED_RULE, _LOST_PODS_RULE], nodes=_nodes_with_caches(cluster),
-        variables=reserve_variables(cluster),
+        variables=reserve_variables(cluster), short_disk=SHORT_DISK, port=_METRICS_PORT,
         command=shipping.command(_PROGRAM), programs=programs.volume("node-keeper"), programs_folder=shipping.FOLDER,
     )  # fmt: skip
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from mlops_infra.addons.workbench.host import REPORTS
 from mlops_infra.core import ReadText
 from mlops_infra.phases.addon.team_volumes import CACHE
+from mlops_infra.pod.common.reserves import LARGEST
 
 __all__ = ["REPORT", "Cache", "CacheDisk", "Report", "gib"]
 
@@ -51,7 +52,8 @@ class CacheDisk:
     @property
     def has_notable_caches(self) -> bool:
         """Whether the disk is getting full, and its caches are a part of the reason."""
-        return self.free < self.total * _ROOMY and self.size >= self.total * _NOTABLE
+        counted = min(self.total, LARGEST)
+        return self.free < counted * _ROOMY and self.size >= counted * _NOTABLE
 
     @property
     def is_held_by_caches(self) -> bool:

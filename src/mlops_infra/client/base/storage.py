@@ -35,6 +35,10 @@ class Storage:
     artifacts: int
     people: dict[str, int]
     largest_runs: list[RunSize]
+    disk: str = ""
+    """The node whose disk limits `in_store`. It is empty if the store's own limit does."""
+    deleting_helps: bool = True
+    """False if other files than the store's fill that disk."""
 
 
 @explaining()
@@ -54,5 +58,5 @@ def storage_of(session: Session) -> Storage:
 
 
 def _known(kind: Any, values: Json) -> Json:
-    """Leaves out what a later release has added."""
-    return {field.name: values[field.name] for field in fields(kind)}
+    """Leaves out what a later release has added, and what an earlier one lacks."""
+    return {field.name: values[field.name] for field in fields(kind) if field.name in values}

@@ -12,6 +12,7 @@ from mlops_infra.client.base.storage import Storage, storage_of
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.client.serving.weights_usage import Copy, list_copies
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.store_room import ASK_FOR_ROOM
 from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.web import Json
 from mlops_infra.ui.console import style_for, table
@@ -71,7 +72,11 @@ def _room_text(storage: Storage) -> str:
         lines.append(f"The team has {size_text(storage.in_quota)} of its {size_text(storage.quota)} left.")
     elif storage.quota is not None:
         lines.append(f"The quota of {size_text(storage.quota)} limits only the bucket.")
-    if storage.in_store is not None:
+    if storage.in_store == 0 and storage.disk:
+        lines.append(f"The object store has no room, because the disk is full on {storage.disk}.")
+        if not storage.deleting_helps:
+            lines.append(ASK_FOR_ROOM)
+    elif storage.in_store is not None:
         lines.append(f"The object store has {size_text(storage.in_store)} left for everybody.")
     return "\n".join(lines)
 

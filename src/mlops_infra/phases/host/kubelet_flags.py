@@ -1,4 +1,4 @@
-"""The flags that only one node's kubelet has: its name, its address, and those of `kubelet.extra_args`.
+"""The flags of one node's kubelet: its name, its address, its drop-in folder, and those of `kubelet.extra_args`.
 
 kubeadm writes them when the node joins, and never again.
 """
@@ -18,7 +18,7 @@ from mlops_infra.phases.host.running_node import JOINED, restart_kubelet
 from mlops_infra.render import render
 from mlops_infra.resources.text import transition
 
-__all__ = ["FLAGS_FILE", "KubeletFlags", "kubelet_flags"]
+__all__ = ["FLAGS_FILE", "KubeletFlags", "drop_in_folder", "kubelet_flags", "kubelet_root"]
 
 FLAGS_FILE = ReadText("/var/lib/kubelet/kubeadm-flags.env")
 _NAME, _ADDRESS = "hostname-override", "node-ip"
@@ -26,7 +26,19 @@ _NAME, _ADDRESS = "hostname-override", "node-ip"
 
 def kubelet_flags(cluster: Cluster, host: Host) -> dict[str, str]:
     """The name is among them because the hostname of the machine may be another one, and may change."""
-    return {_NAME: host.name, _ADDRESS: host.node_address, **cluster.kubelet.extra_args}
+    flags = {_NAME: host.name, _ADDRESS: host.node_address}
+    if not cluster.is_adopted:
+        flags["config-dir"] = drop_in_folder(cluster)
+    return flags | dict(cluster.kubelet.extra_args)
+
+
+def drop_in_folder(cluster: Cluster) -> str:
+    """The folder whose files the kubelet merges into its configuration. It does not start without it."""
+    return cluster.kubelet.extra_args.get("config-dir") or "/etc/mlops-infra/kubelet"
+
+
+def kubelet_root(cluster: Cluster) -> str:
+    return cluster.kubelet.extra_args.get("root-dir", "/var/lib/kubelet")
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,6 +35,7 @@ from mlops_infra.phases.host.running_node import JOINED, OnRunningNode, node_hea
 from mlops_infra.phases.host.toml import deep_merged, to_toml
 from mlops_infra.phases.kubeadm.config import CRI_SOCKET, RESOLV_CONF, RESOLVED, flags_that_fit_the_host
 from mlops_infra.phases.kubeadm.damaged import intact_manifests
+from mlops_infra.phases.kubeadm.disk_thresholds import DiskThresholds
 from mlops_infra.phases.kubeadm.managers import ManagerPolicies
 from mlops_infra.phases.kubeadm.node_settings import node_settings
 from mlops_infra.phases.kubeadm.releases import pause_image
@@ -147,7 +148,9 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
     configured = tuple(LeftAlone(one, JOINED) for one in settings) if cluster.is_adopted else settings
     runtime = tuple(map(OnRunningNode, kept(host, (_unit_settings(cluster, restart), containerd, config))))
     managers = ManagerPolicies(configured[0], flags)
-    kubelet = tuple(map(OnRunningNode, (*kept(host, (kubernetes, flags, managers)), *configured)))
+    # Before the flag that names their folder.
+    thresholds = () if cluster.is_adopted else (DiskThresholds(cluster),)
+    kubelet = tuple(map(OnRunningNode, (*thresholds, *kept(host, (kubernetes, flags, managers)), *configured)))
     registries = (
         registry_file(registry, mirror, context.mirror_logins)
         for registry, mirror in sorted(cluster.mirrors.registries.items())

@@ -13,6 +13,7 @@ from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.addon.team_volumes import CACHE
 from mlops_infra.phases.backup import DIRECTORY as BACKUPS
+from mlops_infra.phases.host.kubelet_flags import kubelet_root
 from mlops_infra.phases.preflight.file_systems import FileSystem
 from mlops_infra.phases.preflight.used_hosts import containerd_root
 
@@ -100,8 +101,7 @@ def _of_node(cluster: Cluster) -> Iterator[DataPath]:
 
     setting = "containerd.config: {root: %s/containerd}"
     yield DataPath(containerd_root(cluster), {"images": 3 * _GIB}, of_kubelet(IMAGE_DISK), setting)
-    root = cluster.kubelet.extra_args.get("root-dir", "/var/lib/kubelet")
-    yield DataPath(root, {"the files of pods": _GIB // 2}, of_kubelet(POD_DISK))
+    yield DataPath(kubelet_root(cluster), {"the files of pods": _GIB // 2}, of_kubelet(POD_DISK))
     logs = str(cluster.kubelet.config.get("podLogsDir") or "/var/log/pods")
     yield DataPath(logs, {"the logs of pods": _GIB // 2})
 

@@ -40,6 +40,11 @@ class StoreRoom:
         return cls(disk=found[1] if found else "", deleting_helps=ASK_FOR_ROOM not in message)
 
 
+def does_deleting_help(objects: int, used: int, missing: int) -> bool:
+    """Whether the store's objects are a large part of what a disk has in use, and more than its reserve lacks."""
+    return objects > max(missing, used / 4)
+
+
 def store_room(tracking: Tracking) -> StoreRoom:
     """Asks the server. Raises RequestError. That of an earlier release reports no limits."""
     try:

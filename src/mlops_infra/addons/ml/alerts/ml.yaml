@@ -38,16 +38,18 @@ groups:
           description: "An instance of the object store is down, or cannot store its part."
           runbook: "`mlops-infra ml status`"
       - alert: MlObjectStoreFilling
+        # As for its reserves, a disk counts as at most 400 GiB.
         expr: |
           sum by (namespace, node) (SeaweedFS_volumeServer_resource{type="avail"})
-            / sum by (namespace, node) (SeaweedFS_volumeServer_resource{type=~"avail|used"}) < 0.3
-          or min by (namespace, node) (garage_local_disk_avail{namespace="mlops-ml"} / garage_local_disk_total) < 0.3
+            / clamp_max(sum by (namespace, node) (SeaweedFS_volumeServer_resource{type=~"avail|used"}), 400 * 2^30) < 0.3
+          or min by (namespace, node) (
+            garage_local_disk_avail{namespace="mlops-ml"} / clamp_max(garage_local_disk_total, 400 * 2^30)) < 0.3
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "the object store on {{ $labels.node }} runs out of space"
-          description: "Less than 30% of its disk is free. Near 20% Garage refuses uploads, and at 15% the kubelet evicts pods."
-          runbook: "`mlops-infra ml status`. docs/how-to/ml-data.md tells how to delete old runs and images."
+          description: "Its disk is near the reserve, at which Garage refuses uploads. The kubelet evicts pods later."
+          runbook: "`mlops-infra doctor` names what fills a full disk. If `mlops-infra ml status` shows that the objects do, docs/how-to/ml-data.md tells how to delete old runs and images."
       - alert: MlObjectStoreNearLimit
         expr: |
           sum by (namespace, node) (mlops_infra_ml_store_bytes)

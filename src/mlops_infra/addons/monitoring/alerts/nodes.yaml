@@ -96,12 +96,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.mountpoint }} of {{ $labels.node }} is nearly full"
-          description: "{{ $value | humanize }} % are free. Below 10 % the kubelet starts to evict pods."
-          runbook: "`mlops-infra hosts exec --limit {{ $labels.node }} -- du -xh --max-depth=2 /var`: images (`crictl rmi --prune`), logs, volumes of local-path."
+          description: "{{ $value | humanize }} % are free. The kubelet evicts pods below 15 %, or below 60 GiB of a large disk."
+          runbook: "`mlops-infra doctor` names what fills a full disk, and so does `mlops-infra hosts exec --limit {{ $labels.node }} -- du -xh --max-depth=2 /var`."
       - alert: NodeFilesystemAlmostOutOfSpace
         expr: >-
           100 * node_filesystem_avail_bytes{job="node-exporter",fstype!~"tmpfs|ramfs|overlay|squashfs",mountpoint!=""}
           / node_filesystem_size_bytes{job="node-exporter",fstype!~"tmpfs|ramfs|overlay|squashfs",mountpoint!=""} < 3
+          and node_filesystem_avail_bytes{job="node-exporter"} < 0.03 * 400 * 2^30
           and node_filesystem_readonly{job="node-exporter",fstype!~"tmpfs|ramfs|overlay|squashfs",mountpoint!=""} == 0
         for: 5m
         labels: {severity: critical}

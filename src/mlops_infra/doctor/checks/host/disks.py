@@ -9,6 +9,7 @@ from typing import Any
 from mlops_infra.core import Command, Probe
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, on_host
 from mlops_infra.doctor.evidence.addons import disk_user_needs, disk_users
+from mlops_infra.doctor.evidence.largest import largest_lines, largest_probe
 from mlops_infra.doctor.evidence.machine import machine_lines
 from mlops_infra.doctor.evidence.needs import machine_needs
 from mlops_infra.doctor.probes import MACHINE, output_of
@@ -18,11 +19,10 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.preflight.data_paths import DataDisk, data_disks, data_paths
 from mlops_infra.phases.preflight.file_systems import disks_script, parse_disks
-from mlops_infra.phases.preflight.used_hosts import containerd_root
+from mlops_infra.pod.common.reserves import LARGEST
 
 _FULL, _LOW = 0.05, 0.15
-"""Free share of a file system. Below the first, writes can fail at any time. Below the second, the kubelet removes
-images and then evicts pods (its default for imagefs.available is 15 %)."""
+"""Free share of a file system, or of LARGEST. Below the first, writes can soon fail."""
 _SYSTEM_MOUNTS = ("/", "/var", "/var/log")
 """Those that can hold the journal or apt's cache."""
 
@@ -63,7 +63,10 @@ def _has_unmeasured_data(view: View, name: str) -> bool:
 
 
 def _shortages(view: View, host: str, key: str, what: str, unit: Callable[[int], str]) -> list[tuple[float, str, str]]:
-    """The free share, description and mount point of each file system that is nearly full, or below its reserve."""
+    """The free share, description and mount point of each file system that is nearly full, or below its reserve.
+
+    The share of space is that of at most LARGEST.
+    """
     amounts = {mount: (used, free) for mount, used, free in _file_systems(view, host, key)}
     effects = {}
     for disk in _data_disks(view, host):
@@ -77,8 +80,10 @@ def _shortages(view: View, host: str, key: str, what: str, unit: Callable[[int],
     found = []
     for mount, (used, free) in amounts.items():
         share = free / (used + free) if used + free else 1.0
+        text = f"{mount}: {share:.0%} of {what} free ({unit(free)}){effects.get(mount, '')}"
+        if key != "inodes":
+            share = max(share, free * 1024 / LARGEST)
         if share < _LOW or mount in effects:
-            text = f"{mount}: {share:.0%} of {what} free ({unit(free)}){effects.get(mount, '')}"
             found.append((share, text, mount))
     return found
 
@@ -88,15 +93,13 @@ def _advice(view: View, host: str, key: str, mount: str) -> tuple[str, str]:
     df = f"df {'-i' if key == 'inodes' else '-h'} {quote(mount)}"
     if mount in _SYSTEM_MOUNTS:
         cause = (
-            "logs, unused images, or data that outgrew the disk; etcd stops when it cannot write, and the kubelet "
-            "evicts pods"
+            "logs, or data that outgrew the disk: delete what is no longer needed. etcd stops when it cannot write, "
+            "and the kubelet evicts pods"
         )
-        return cause, f"journalctl -q --vacuum-size=200M; apt-get clean; crictl rmi --prune; {df}"
+        return cause, f"journalctl -q --vacuum-size=200M; apt-get clean; {df}"
     paths = [one.path for disk in _data_disks(view, host) if disk.file_system.mount == mount for one in disk.paths]
     cause = f"the data in {', '.join(paths) or mount} outgrew {mount}: delete what is no longer needed, or enlarge it"
     script = f"du -xh {'--inodes ' if key == 'inodes' else ''}-d 2 {quote(mount)} | sort -h | tail -n 20; {df}"
-    if containerd_root(view.cluster) in (mount, *paths):
-        script = f"crictl rmi --prune; {script}"
     return cause, script
 
 
@@ -113,9 +116,10 @@ def _space(key: str, what: str, unit: Callable[[int], str]) -> Callable[[View, s
             return OK
         worst = min(found)
         cause, script = _advice(view, host, key, worst[2])
+        largest = largest_lines(view.facts(host), largest_probe(view.cluster, view.cluster.host_named(host)))
         return Finding(
             worst[1],
-            "\n".join([*(text for _, text, _ in sorted(found)), *disk_users(view, host)]),
+            "\n".join([*(text for _, text, _ in sorted(found)), *largest, *disk_users(view, host)]),
             cause,
             on_host(host, script),
             severity=Severity.CRITICAL
@@ -159,9 +163,12 @@ DISK = Check(
     Severity.ERROR,
     _space("disk", "space", _kib),
     "Checks /, /var and the directories of etcd, containerd, the kubelet, volumes, caches, logs and backups. It warns "
-    "below 15 % free, and below a disk's own reserve: the kubelet's eviction threshold, or the 20 % and 2 GiB that the "
-    "object store and runs leave free. Below 5 % it is an error, on masters a critical one.",
-    needs=lambda cluster, host: _data_needs(cluster, host) | disk_user_needs(cluster, host),
+    "below 15 % free, and below a disk's own reserve: the kubelet's eviction threshold, or what the object store and "
+    "runs leave free. Below 5 % it is an error, on masters a critical one. A disk counts as at most 400 GiB. It names "
+    "the largest files and folders.",
+    needs=lambda cluster, host: (
+        _data_needs(cluster, host) | disk_user_needs(cluster, host) | {largest_probe(cluster, host)}
+    ),
 )
 
 

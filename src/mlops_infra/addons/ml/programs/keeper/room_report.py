@@ -10,11 +10,8 @@ import os
 
 from mlops_infra.addons.ml.programs.keeper.garage import bytes_in, disk_room, free_room, fullest, quotas, say_once
 from mlops_infra.addons.ml.programs.keeper.logins import MLFLOW, basic
-from mlops_infra.pod.common.store_room import REPORT_ROUTE
+from mlops_infra.pod.common.store_room import REPORT_ROUTE, does_deleting_help
 from mlops_infra.pod.common.web import Json, RequestError, request
-
-_NOTABLE = 0.25
-"""The part of a disk's used space from which the objects are a reason why it is full."""
 
 
 def report_of(settings: Json, buckets: dict[str, Json], members: list[Json], caps: dict[str, int]) -> Json:
@@ -38,7 +35,7 @@ def disk_report(limit: int, buckets: dict[str, Json], members: list[Json], pods:
     nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in pods}
     instance = member["role"]["zone"]
     used = member["dataPartition"]["total"] - member["dataPartition"]["available"]
-    deleting_helps = objects > max(-disk_room(member), used * _NOTABLE)
+    deleting_helps = does_deleting_help(objects, used, -disk_room(member))
     return {"disk": nodes.get(instance) or instance, "deleting_helps": deleting_helps}
 
 

@@ -1,0 +1,122 @@
+"""What the node keeper tells others about its node: the scheduler, Prometheus, and the host's container runtime."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
+from pathlib import Path
+
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.job import has_ended
+from mlops_infra.pod.common.metrics import as_text, escaped
+from mlops_infra.pod.common.notes import read_notes
+from mlops_infra.pod.common.short_disk import SHORT_DISK
+from mlops_infra.pod.node_cache.pruning import Disk
+
+_LABEL_LASTS = 60
+"""The seconds after which the label is written again, because the node may have registered anew."""
+_IMAGE_LASTS = 600
+"""The seconds for which an image stays needed without a pod. An evicted pod is not replaced at once."""
+
+
+class ShortDiskLabel:
+    """Labels the node while one of the folders of runs is on a short disk."""
+
+    def __init__(self, api: Api, node: str, folders: Collection[Path], say: Callable[[str], None]) -> None:
+        self._api = api
+        self._node = node
+        self._folders = folders
+        self._say = say
+        self._is_labelled = False
+        self._due = 0.0
+
+    def update(self) -> None:
+        """Raises RequestError."""
+        is_short = _is_short(self._folders)
+        if is_short == self._is_labelled and time.monotonic() < self._due:
+            return
+        # A request that fails may have taken effect.
+        self._due = 0
+        labels = {SHORT_DISK: "true" if is_short else None}
+        self._api.patch(f"/api/v1/nodes/{self._node}", {"metadata": {"labels": labels}})
+        if is_short != self._is_labelled:
+            self._say("the disk is short, so this node takes no new runs" if is_short else "this node takes runs again")
+        self._is_labelled = is_short
+        self._due = time.monotonic() + _LABEL_LASTS
+
+
+class NodeMetrics:
+    """Whether the disk is short, and the results that wait on this node. `apis` has a client for each namespace."""
+
+    def __init__(self, apis: Sequence[Api], node: str, folders: Collection[Path]) -> None:
+        self._apis = apis
+        self._node = node
+        self._folders = folders
+        self._waiting: dict[str, float] = {}
+
+    def read_waiting(self) -> None:
+        """Raises RequestError. The last answer then stays."""
+        waiting: dict[str, float] = {}
+        for api in self._apis:
+            for note in read_notes(api):
+                if note.origin.node == self._node and note.why and not note.is_lost:
+                    labels = {"team": api.namespace, "run": note.origin.id, "person": note.origin.person}
+                    text = ",".join(f'{name}="{escaped(str(value))}"' for name, value in labels.items())
+                    waiting[f"unsaved_results{{{text}}}"] = 1
+        self._waiting = waiting
+
+    def page(self, _path: str) -> str:
+        return as_text({"disk_is_short": int(_is_short(self._folders)), **self._waiting}, "mlops_node_")
+
+
+class NeededImages:
+    """Lists in `file` the images of the pods of `mlops` that run on this node or wait for one. The host pins them.
+
+    A kubelet whose disk is full deletes the images of each pod that it has evicted.
+    """
+
+    def __init__(self, apis: Sequence[Api], node: str, labels: Collection[str], file: Path) -> None:
+        self._apis = apis
+        self._node = node
+        self._labels = set(labels)
+        self._file = file
+        self._listed = set(file.read_text("utf-8", "replace").split()) if file.exists() else set()
+        self._seen = dict.fromkeys(self._listed, time.monotonic())
+
+    def update(self) -> None:
+        """Raises RequestError. The list then stays."""
+        now = time.monotonic()
+        self._seen |= dict.fromkeys(map(containerd_name, self._images()), now)
+        self._seen = {name: seen for name, seen in self._seen.items() if now - seen < _IMAGE_LASTS}
+        if self._seen.keys() != self._listed:
+            draft = self._file.with_suffix(".new")
+            draft.write_text("".join(f"{name}\n" for name in sorted(self._seen)), "utf-8")
+            draft.replace(self._file)
+            self._listed = set(self._seen)
+
+    def _images(self) -> Iterator[str]:
+        for api in self._apis:
+            for node in (self._node, ""):
+                for pod in api("GET", "pods", fieldSelector=f"spec.nodeName={node}")["items"]:
+                    if self._labels.intersection(pod["metadata"].get("labels", ())) and not has_ended(pod):
+                        containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
+                        yield from (container["image"] for container in containers)
+
+
+def containerd_name(image: str) -> str:
+    """Returns the name under which containerd has the image of a container."""
+    name, _, digest = image.partition("@")
+    tag = "latest"
+    if ":" in name.rpartition("/")[2]:
+        name, _, tag = name.rpartition(":")
+    registry, slash, path = name.partition("/")
+    if not slash or not ("." in registry or ":" in registry or registry == "localhost"):
+        registry = "docker.io"
+        path = name
+    if registry == "docker.io" and "/" not in path:
+        path = f"library/{path}"
+    return f"{registry}/{path}@{digest}" if digest else f"{registry}/{path}:{tag}"
+
+
+def _is_short(folders: Collection[Path]) -> bool:
+    return any(Disk.of(folder).is_short for folder in folders)
