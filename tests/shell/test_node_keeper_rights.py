@@ -1,0 +1,87 @@
+"""What the node keeper may change on nodes, at a real API server."""
+
+import json
+from shlex import quote
+
+import pytest
+from api_server import SERVER, needs_binaries, start_api_server
+from platform_lab import wait_for
+from sandbox import Sandbox
+
+from ml_cluster import cluster
+from mlops_infra.addons.ml.addon import ADDON as ML
+from mlops_infra.addons.ml.shared import Stores
+from mlops_infra.addons.workbench.keeper import node_keeper_objects
+from mlops_infra.core import Secret
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.pod.common.short_disk import SHORT_DISK
+
+pytestmark = [*needs_binaries, pytest.mark.long]
+
+KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf"
+SHORT = {"metadata": {"labels": {SHORT_DISK: "true"}}}
+
+
+def objects():
+    site = cluster(workbench={"enabled": True})
+    context = PhaseContext(Secret(""), None, None, secrets={name: Secret(name) for name in ML.secrets(site)})
+    for name in ("mlops-ml", "apps"):
+        yield {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
+    for name in ("w1", "w2"):
+        yield {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": {"disk": "large"}}}
+    yield from node_keeper_objects(Stores(site, context))
+    spec = {"nodeName": "w1", "serviceAccountName": "node-keeper", "containers": [{"name": "a", "image": "none"}]}
+    yield {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "keeper", "namespace": "mlops-ml"}, "spec": spec}
+
+
+@pytest.fixture(scope="module")
+def patch():
+    """A function that changes a node with the token of the keeper on w1, and returns what kubectl says."""
+    master = Sandbox("dash")
+
+    def patch(node, changes):
+        return master.run(
+            f"kubectl --kubeconfig /tmp/keeper patch node {node} -p {quote(json.dumps(changes))} 2>&1 || :"
+        )
+
+    try:
+        start_api_server(master)
+        master.run("sed -i 's/api.example.test/127.0.0.9/' /etc/kubernetes/admin.conf")
+        listed = {"apiVersion": "v1", "kind": "List", "items": list(objects())}
+        reply = master.exchange(f"{KUBECTL} create -f -", json.dumps(listed).encode())
+        assert reply.rc == 0, reply.stderr
+        master.run(
+            f"token=$({KUBECTL} -n mlops-ml create token node-keeper --bound-object-kind Pod --bound-object-name keeper)\n"
+            'config() { kubectl --kubeconfig /tmp/keeper config "$@"; }\n'
+            f"config set-cluster one --server {SERVER} --certificate-authority /etc/kubernetes/pki/ca.crt\n"
+            'config set-credentials keeper --token "$token"\n'
+            "config set-context one --cluster one --user keeper && config use-context one\n"
+        )
+        # The API server reads a new policy within a few seconds.
+        wait_for(lambda: "only its own node" in patch("w2", SHORT), 30, 1)
+        yield patch
+    finally:
+        master.close()
+
+
+def test_it_sets_and_removes_the_label_of_its_own_node_only(patch):
+    assert patch("w1", SHORT).strip() == "node/w1 patched"
+    assert patch("w1", {"metadata": {"labels": {SHORT_DISK: None}}}).strip() == "node/w1 patched"
+    assert "only its own node" in patch("w2", {"metadata": {"labels": {SHORT_DISK: "yes"}}})
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"spec": {"unschedulable": True}},
+        {"spec": {"taints": [{"key": "a", "effect": "NoExecute"}]}},
+        {"metadata": {"labels": {"new": "a"}}},
+        {"metadata": {"labels": {"disk": "small"}}},
+        {"metadata": {"labels": {"disk": None}}},
+        {"metadata": {"annotations": {"new": "a"}}},
+        {"metadata": {"finalizers": ["example.org/a"]}},
+        {"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Namespace", "name": "a", "uid": "1"}]}},
+    ],
+)
+def test_it_changes_nothing_else(patch, changes):
+    assert "changes only the label" in patch("w1", changes)
