@@ -19,6 +19,7 @@ from mlops_infra.pod.common.short_disk import SHORT_DISK
 pytestmark = [*needs_binaries, pytest.mark.long]
 
 KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf"
+OF_THE_POD = "--bound-object-kind Pod --bound-object-name keeper"
 SHORT = {"metadata": {"labels": {SHORT_DISK: "true"}}}
 
 
@@ -51,7 +52,7 @@ def patch():
         reply = master.exchange(f"{KUBECTL} create -f -", json.dumps(listed).encode())
         assert reply.rc == 0, reply.stderr
         master.run(
-            f"token=$({KUBECTL} -n mlops-ml create token node-keeper --bound-object-kind Pod --bound-object-name keeper)\n"
+            f"token=$({KUBECTL} -n mlops-ml create token node-keeper {OF_THE_POD})\n"
             'config() { kubectl --kubeconfig /tmp/keeper config "$@"; }\n'
             f"config set-cluster one --server {SERVER} --certificate-authority /etc/kubernetes/pki/ca.crt\n"
             'config set-credentials keeper --token "$token"\n'
