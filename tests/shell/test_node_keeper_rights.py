@@ -20,6 +20,10 @@ pytestmark = [*needs_binaries, pytest.mark.long]
 
 KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf"
 OF_THE_POD = "--bound-object-kind Pod --bound-object-name keeper"
+PATCH = (
+    "curl -sS --noproxy '*' --cacert /etc/kubernetes/pki/ca.crt -X PATCH -H @/tmp/login "
+    "-H 'Content-Type: application/merge-patch+json'"
+)
 SHORT = {"metadata": {"labels": {SHORT_DISK: "true"}}}
 
 
@@ -37,13 +41,11 @@ def objects():
 
 @pytest.fixture(scope="module")
 def patch():
-    """A function that changes a node with the token of the keeper on w1, and returns what kubectl says."""
+    """A function that changes a node with the token of the keeper on w1, and returns the answer."""
     master = Sandbox("dash")
 
     def patch(node, changes):
-        return master.run(
-            f"kubectl --kubeconfig /tmp/keeper patch node {node} -p {quote(json.dumps(changes))} 2>&1 || :"
-        )
+        return master.run(f"{PATCH} -d {quote(json.dumps(changes))} {SERVER}/api/v1/nodes/{node}")
 
     try:
         start_api_server(master)
@@ -51,13 +53,8 @@ def patch():
         listed = {"apiVersion": "v1", "kind": "List", "items": list(objects())}
         reply = master.exchange(f"{KUBECTL} create -f -", json.dumps(listed).encode())
         assert reply.rc == 0, reply.stderr
-        master.run(
-            f"token=$({KUBECTL} -n mlops-ml create token node-keeper {OF_THE_POD})\n"
-            'config() { kubectl --kubeconfig /tmp/keeper config "$@"; }\n'
-            f"config set-cluster one --server {SERVER} --certificate-authority /etc/kubernetes/pki/ca.crt\n"
-            'config set-credentials keeper --token "$token"\n'
-            "config set-context one --cluster one --user keeper && config use-context one\n"
-        )
+        token = f"{KUBECTL} -n mlops-ml create token node-keeper {OF_THE_POD}"
+        master.run(f'echo "Authorization: Bearer $({token})" >/tmp/login')
         # The API server reads a new policy within a few seconds.
         wait_for(lambda: "only its own node" in patch("w2", SHORT), 30, 1)
         yield patch
@@ -66,8 +63,9 @@ def patch():
 
 
 def test_it_sets_and_removes_the_label_of_its_own_node_only(patch):
-    assert patch("w1", SHORT).strip() == "node/w1 patched"
-    assert patch("w1", {"metadata": {"labels": {SHORT_DISK: None}}}).strip() == "node/w1 patched"
+    assert json.loads(patch("w1", SHORT))["metadata"]["labels"] == {"disk": "large", SHORT_DISK: "true"}
+    without = patch("w1", {"metadata": {"labels": {SHORT_DISK: None}}})
+    assert json.loads(without)["metadata"]["labels"] == {"disk": "large"}
     assert "only its own node" in patch("w2", {"metadata": {"labels": {SHORT_DISK: "yes"}}})
 
 
