@@ -32,7 +32,7 @@ def test_a_full_store_is_waited_for_and_a_loss_is_reported(lab, ada):
             cue(lab, id_)
         for id_ in (saved, lost):
             wait_for(lambda id_=id_: ada.listed(id_)["state"] == "saving", 120, 3)
-        assert "store is full" in ada("ps").stdout and "not saved yet" in ada("pull", saved, rc=1).stderr
+        assert "disk is full" in ada("ps").stdout and "not saved yet" in ada("pull", saved, rc=1).stderr
         ada("rm", lost, "--unsaved", "--yes")
         wait_for(lambda: ada.listed(lost)["state"] == "failed", 60, 3)
     finally:
@@ -57,7 +57,10 @@ def test_a_run_that_fills_its_node_is_stopped_and_no_other_pod(lab, ada):
     )
     neighbours = started(ada, "--nodes=3", "--cpus=0.1", "sh", "-c", "echo 1 >outputs/a; echo ready; sleep 900")
     run = ada.json("run", "-d", "python", "fill.py")["id"]
-    ada.until_state(run, "failed", timeout=300)
+    wait_for(lambda: "they wait on" in ada.listed(run)["reason"], 300, 3)
+    assert ada.listed(run)["state"] == "saving"
+    ada("rm", run, "--unsaved", "--yes")
+    ada.until_state(run, "failed")
     assert "Its node ran out of disk space" in ada.listed(run)["reason"] and pulled(ada, run, rc=1) == ["small"]
     assert ada.listed(neighbours)["state"] == "running" and "started again" not in ada("logs", neighbours).stdout
     wait_until_healthy(lab, 600)

@@ -87,7 +87,7 @@ def test_all_are_told_of_a_full_disk_and_all_works_again_when_it_has_room(lab, a
     cue(lab, ended)
     wait_for(lambda: "disk is full" in ada.listed(ended)["reason"], 90, 2)
     ada.write("new.txt", str(time.time()))
-    assert f"The disk is full on {NODE}" in ada("run", "-d", "true", rc=1).stderr
+    assert f"The disk of {NODE} is full" in ada("run", "-d", "true", rc=1).stderr
     assert f"The disk is full on {NODE}" in lab.run("--lab", "ml", "status").stdout
     said = lab.run("--lab", "doctor", "--only", "host.disk,workbench.unsaved").stdout
     assert FILLER in said and ended in said and "rmi" not in said

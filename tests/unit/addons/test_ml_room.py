@@ -185,4 +185,4 @@ def test_ml_status_says_that_a_disk_is_full(objects, free, said):
 
 def test_a_user_whose_upload_is_refused_is_told_of_the_disk():
     error = explained(RequestError("", 400, StoreRoom(disk="w1", deleting_helps=False).refusal))
-    assert error.brief == "The disk is full on w1" and "will not help" in error.details
+    assert error.brief.startswith("The disk of w1 is full") and "will not help" in error.remedy

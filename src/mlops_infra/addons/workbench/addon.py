@@ -181,6 +181,8 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 has_queue=cluster.ml.queue,
                 gpu_grace=preemption_grace(cluster),
                 idle_gpus=idle_limit(cluster),
+                mirrored=sorted(cluster.mirrors.registries),
+                endpoint_priority=_ENDPOINT_PRIORITY,
                 has_node_keeper=True,
                 keeps_folders=True,
                 can_launch=True,

@@ -103,7 +103,7 @@ def _unsaved(view: View, _: str) -> Verdict:
     if not ADDON.is_installed(view.cluster):
         return OK
     now = view.now.timestamp()
-    if (waiting := noted(view.observation.api, now)) is None:
+    if (waiting := noted(view.observation.api)) is None:
         return Skipped("the notes about unsaved files could not be read")
     stuck = [(one, one.note) for one in waiting if one.note and (one.obstacle or now - one.note.time > _SILENT)]
     if not stuck:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -72,7 +71,7 @@ def stranded_files(cluster: Cluster, api: Facts, *, is_allowed: bool) -> Iterato
     """Guards the files that no node keeper could save any more: it would lose their login, or leave their node."""
     served = {owned.namespace for owned in _OWN.dropped(api) if owned.name == contract.SERVING_LOGIN}
     leaving = {namespace for namespace, _ in _changes(cluster, api)} if cluster.workbench.enabled else served
-    waiting = noted(api, time.time())
+    waiting = noted(api)
     if waiting is not None:
         without_keeper = {master.name for master in cluster.hosts.masters if not cluster.runs_pods(master)}
         waiting = [files for files in waiting if files.namespace in leaving or files.node in without_keeper]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mlops_infra.addons.workbench.memory_kills import memory_kills_service
 from mlops_infra.addons.workbench.needed_images import image_pins
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
@@ -58,4 +59,5 @@ def _resources(cluster: Cluster, context: PhaseContext, host: Host) -> tuple[Res
         File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
         UnitState(_UNIT, enabled=True, active=True),
         *image_pins(cluster, context, host, f"{REPORTS}/images"),
+        *memory_kills_service(cluster),
     )

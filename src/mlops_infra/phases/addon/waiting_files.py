@@ -55,7 +55,7 @@ class Waiting:
         return "".join(filter(str.isprintable, text))  # Any operator can write a note.
 
 
-def noted(api: Facts, _now: float = 0) -> list[Waiting] | None:
+def noted(api: Facts) -> list[Waiting] | None:
     """Returns what waits on the cluster's nodes according to NOTES, or None if they were not read."""
     maps = api.value(NOTES)
     if maps is None:

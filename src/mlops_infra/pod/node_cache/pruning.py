@@ -42,10 +42,6 @@ class Disk:
         return self.free - self.reserves.runs
 
     @property
-    def room_before_eviction(self) -> int:
-        return self.free - self.reserves.eviction - self.reserves.part(0.01)
-
-    @property
     def is_below_reserve(self) -> bool:
         return self.room < 0 or self.lacks_inodes
 
