@@ -10,7 +10,7 @@ from mlops_infra.pod.common.notes import Origin
 from mlops_infra.pod.common.short_disk import SHORT_DISK
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.watchdogs import node_state
-from mlops_infra.pod.watchdogs.node_state import NeededImages, NodeMetrics, ShortDiskLabel, containerd_name
+from mlops_infra.pod.watchdogs.node_state import NeededImages, NodeMetrics, ShortDiskLabel
 
 GIB = 2**30
 
@@ -118,16 +118,3 @@ def test_the_images_of_an_evicted_endpoint_stay_needed_until_it_is_gone(tmp_path
     assert file.read_text()
     cluster.loses_answers = False
     assert listed_after(30) == []
-
-
-@pytest.mark.parametrize(
-    ("image", "name"),
-    [
-        ("python", "docker.io/library/python:latest"),
-        ("vllm/vllm-openai:v1", "docker.io/vllm/vllm-openai:v1"),
-        ("docker.io/haproxy:3@sha256:ab", "docker.io/library/haproxy@sha256:ab"),
-        ("localhost:5000/a/b", "localhost:5000/a/b:latest"),
-    ],
-)
-def test_an_image_is_named_as_containerd_does(image, name):
-    assert containerd_name(image) == name

@@ -7,7 +7,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.pod.watchdogs.node_state import containerd_name
+from mlops_infra.pod.common.image_name import ImageName
 from mlops_infra.render import render
 from mlops_infra.resources import File, UnitState, daemon_reload
 
@@ -49,7 +49,8 @@ def image_pins(cluster: Cluster, context: PhaseContext, host: Host, listed: str)
     """`listed` is the file in which the node keeper names the images of users' pods."""
     images = {image for addon in addons(cluster) for image in addon.images(cluster, host)}
     images |= {f"{image}@{digest}" for image, digest in context.image_digests.items() if image in images}
-    script = render("workbench/keep-images.sh.j2", images=sorted(set(map(containerd_name, images))), listed=listed)
+    names = sorted({ImageName.of(image).pulled for image in images})
+    script = render("workbench/keep-images.sh.j2", images=names, listed=listed)
     return (
         File(_SCRIPT, script, mode=0o755),
         File(f"/etc/systemd/system/{_UNIT}.service", _SERVICE, notifies=(daemon_reload(),)),

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
 
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.image_name import ImageName
 from mlops_infra.pod.common.job import has_ended
 from mlops_infra.pod.common.metrics import as_text, escaped
 from mlops_infra.pod.common.notes import read_notes
@@ -86,7 +87,7 @@ class NeededImages:
     def update(self) -> None:
         """Raises RequestError. The list then stays."""
         now = time.monotonic()
-        self._seen |= dict.fromkeys(map(containerd_name, self._images()), now)
+        self._seen |= {ImageName.of(image).pulled: now for image in self._images()}
         self._seen = {name: seen for name, seen in self._seen.items() if now - seen < _IMAGE_LASTS}
         if self._seen.keys() != self._listed:
             draft = self._file.with_suffix(".new")
@@ -101,21 +102,6 @@ class NeededImages:
                     if self._labels.intersection(pod["metadata"].get("labels", ())) and not has_ended(pod):
                         containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
                         yield from (container["image"] for container in containers)
-
-
-def containerd_name(image: str) -> str:
-    """Returns the name under which containerd has the image of a container."""
-    name, _, digest = image.partition("@")
-    tag = "latest"
-    if ":" in name.rpartition("/")[2]:
-        name, _, tag = name.rpartition(":")
-    registry, slash, path = name.partition("/")
-    if not slash or not ("." in registry or ":" in registry or registry == "localhost"):
-        registry = "docker.io"
-        path = name
-    if registry == "docker.io" and "/" not in path:
-        path = f"library/{path}"
-    return f"{registry}/{path}@{digest}" if digest else f"{registry}/{path}:{tag}"
 
 
 def _is_short(folders: Collection[Path]) -> bool:
