@@ -64,6 +64,17 @@ def pods(lab, label):
     return json.loads(lab.kubectl(f"-n apps get pods -l {label} -o json"))["items"]
 
 
+def test_an_image_that_is_no_longer_needed_loses_its_pin(lab):
+    def is_pinned(name):
+        return json.loads(lab.on(NODE, f"crictl inspecti {name}"))["status"]["pinned"]
+
+    names = lab.on(NODE, "ctr -n k8s.io images list --quiet 2>/dev/null").split()
+    unlisted, listed = (next(name for name in names if part in name) for part in ("/etcd:", "/library/python:"))
+    lab.on(NODE, f"ctr -n k8s.io images label {unlisted} io.cri-containerd.pinned=pinned mlops-infra/needed=true")
+    lab.on(NODE, "systemctl start mlops-infra-keep-images.service")
+    wait_for(lambda: is_pinned(listed) and not is_pinned(unlisted), 60, 2)
+
+
 def test_new_runs_wait_for_a_short_disk_and_replicas_still_start(lab, ada, shop):
     # Between the reserves of runs and of uploads. The store takes the run's code.
     size = int(lab.on(NODE, "df -B1 --output=size /var/lib/kubelet | tail -n 1"))
