@@ -283,7 +283,7 @@ access:
 backup:
   # directory: /srv/backups/mlops # default: .mlops-infra/site/backups next to this file
   recipients: []                  # additional public keys (age1…) that can decrypt bundles
-  keep: 14                        # bundles
+  keep: 14                        # bundles, snapshots of each volume, nightly dumps of the ML database
   keep_days: 90                   # a guard against a wrong clock: after a longer gap nothing is removed
   remove_by_age: false            # true: bundles older than keep_days are removed too, but never the newest
   copies: []                      # copy destinations for each new bundle
@@ -293,6 +293,9 @@ backup:
   #  - name: cloud                # a bucket (needs mlops-infra[s3]); default endpoint: Amazon S3
   #    s3: {endpoint: "https://s3.example.org", region: us-east-1, bucket: backups, prefix: mlops/, ca_file: keys/s3-ca.crt,
   #         access_key: {env: MLOPS_S3_ACCESS_KEY}, secret_key: {file: secrets/s3}}
+  #  - name: nas                  # a folder on another disk, or on a NAS that all nodes have mounted
+  #    folder: {path: /mnt/nas/backups}
+  ml_database: true               # the masters dump MLflow's database each night, and before a migration
   schedule:                       # backups by the masters, without the workstation
     enabled: false
     calendar: "*-*-* 02:00:00"    # format: systemd.time(7), in the time zone of the masters

@@ -65,6 +65,7 @@ nav:
           - how-to/shared-folder.md
           - how-to/data-folders.md
           - how-to/ml-data.md
+          - how-to/ml-database-dumps.md
           - how-to/object-store.md
           - how-to/caches.md
       - Operate:

@@ -55,7 +55,7 @@ def by_init(lab):
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
     with ml_platform(tmp_path_factory.mktemp("init"), write=by_init) as made:
-        configure(made.config, backup={"copies": [vault(made.on, address=LB)]})
+        configure(made.config, backup={"copies": [vault(made.on, address=LB)], "volumes": {"enabled": True}})
         made("lab", "up", "--yes", timeout=900)  # the mirror gets rclone
         up(made)
         yield made

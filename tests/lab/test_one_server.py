@@ -187,6 +187,7 @@ def options_of_the_proof(server):
         bucket |= {"access_key": "backup", "secret_key": {"env": "CLOUD_KEY"}}
         settings["host.accept_expired_keys"] = ["kubernetes"]
         settings["backup.copies"] = [{"name": "cloud", "s3": bucket}]
+        settings["backup.volumes"] = {"enabled": True}
         settings["monitoring.receivers"] = [{"name": "chat", "webhook": {"url": f"https://{WEBHOOKS}/alerts"}}]
     return [*options, *(f"--set={key}={json.dumps(value)}" for key, value in settings.items())]
 

@@ -11,8 +11,9 @@ from sandbox import Sandbox, needs_root
 
 from mlops_infra.model.sections.backup import SshDestination
 from mlops_infra.model.sections.base import FileName
+from mlops_infra.operations.copy_commands import folder_guard
 from mlops_infra.operations.packed import tar_of
-from mlops_infra.phases.backup import DIRECTORY, SCRIPT, scheduled_script, ssh_settings
+from mlops_infra.phases.backup import DIRECTORY, SCRIPT, assignments, scheduled_script, ssh_settings
 from mlops_infra.phases.context import TEXTFILES
 
 pytestmark = needs_root
@@ -268,3 +269,15 @@ def test_copies_are_sent_to_all_destinations(master: Sandbox) -> None:
     assert rc == 1 and "not copied to: cloud" in said
     assert len(bundles(master)) == 2 and master.run("ls /tmp/vault | wc -l").strip() == "2"
     assert metric(master, "missing_copies") == "1"
+
+
+def test_a_folder_gets_copies_only_while_its_disk_is_mounted(master: Sandbox) -> None:
+    settings = assignments(kind="folder", there="/mnt/nas/site", guard=folder_guard("/mnt/nas/site", "/srv/volumes"))
+    master.exchange(f"mkdir -p /mnt/nas {SETTINGS}/places/nas; cat >{SETTINGS}/places/nas/settings", settings.encode())
+    rc, said = backup(master)
+    assert rc == 1 and "/mnt/nas/site is on the same disk as /" in said
+    assert master.run("ls -A /mnt/nas") == "" and metric(master, "missing_copies") == "1"
+    master.run(f"mount -t tmpfs tmpfs /mnt/nas; rm {DIRECTORY}/*")
+    rc, said = backup(master, "--now")
+    assert rc == 0, said
+    assert master.run("ls -A /mnt/nas/site").split() == bundles(master)

@@ -350,3 +350,17 @@ def test_a_full_destination_keeps_its_snapshots_and_can_restore_them(box):
     assert snapshots(box) == before
     tool(box, f"restore vault {before[0]['id']} {DB}")
     assert box.run(f"ls {DB}") == "data\n"
+
+
+def test_a_folder_is_used_only_on_another_disk_than_the_volumes(box):
+    def to_folder(path):
+        backup = {"copies": [{"name": "nas", "folder": {"path": path}}], "volumes": {"enabled": True}}
+        install(box, more={"backup": backup})
+
+    for path in ("/tmp/beside-volumes", "/mnt/nas/site"):
+        to_folder(path)
+        assert "is on the same disk as" in str(tool(box, "save create", rc=1))
+        assert box.exchange(f"test -e {path}").rc == 1
+    box.run("mkdir -p /mnt/nas; mount -t tmpfs tmpfs /mnt/nas")
+    assert ["saved", "shop/db", "nas"] in [line[:3] for line in tool(box, "save create")]
+    assert box.run("ls /mnt/nas/site") == "volumes-site\n"

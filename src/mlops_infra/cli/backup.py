@@ -61,6 +61,7 @@ def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
     """List bundles, saved objects and backups of volumes.
 
     Newest first; their contents are not verified. Those of volumes are listed by a node. Exit 3: it could not.
+    `mlops-infra ml dumps` lists the dumps of the ML database.
     """
     from mlops_infra.app.backup.listing import list_backups
     from mlops_infra.ui.backup import list_shape, list_text
@@ -68,6 +69,8 @@ def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
     out, context = _opened(ctx)
     found = list_backups(context, keys)
     out.text(list_text(found, out.style))
+    if context.cluster.dumps_ml_database:
+        out.text("The masters also keep dumps of the ML database: mlops-infra ml dumps")
     if not context.cluster.backup.saves_volumes:
         out.answer(list_shape(found))
         return ExitCode.DONE

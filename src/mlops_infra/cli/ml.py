@@ -1,6 +1,9 @@
-"""`ml apply|status|restore|migrate|collect|delete-team-data`."""
+"""`ml apply|status|dump|dumps|restore|migrate|collect|delete-team-data`."""
 
 from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
 
 import typer
 
@@ -28,15 +31,53 @@ def status(ctx: typer.Context) -> int:
     return ExitCode.DONE if state.is_healthy else ExitCode.CHANGES
 
 
-@app.command(epilog="Example:  mlops-infra backup restore-volume mlops-ml/dump && mlops-infra ml restore")
-def restore(ctx: typer.Context) -> int:
+@app.command(epilog="Example:  mlops-infra ml dump")
+def dump(ctx: typer.Context) -> int:
+    """Dump the database on all masters now.
+
+    They also do so each night. Exit codes: 0 done, 1 no master has a new dump, 3 some have none.
+    """
+    from mlops_infra.addons.ml.dump_view import dumps_shape, dumps_text
+    from mlops_infra.addons.ml.dumps import make_dumps
+
+    return flow.show(options_of(ctx), make_dumps, dumps_text, dumps_shape).exit_code
+
+
+@app.command(epilog="Examples:  mlops-infra ml dumps  |  mlops-infra ml dumps --json")
+def dumps(ctx: typer.Context) -> int:
+    """List the masters' dumps of the database.
+
+    Newest first. Changes nothing. Exit codes: 0 done, 3 a master does not respond or its last dump has failed, 1 the
+    same without any dump.
+    """
+    from mlops_infra.addons.ml.dump_view import dumps_shape, dumps_text
+    from mlops_infra.addons.ml.dumps import list_dumps
+
+    return flow.show(options_of(ctx), list_dumps, dumps_text, dumps_shape).exit_code
+
+
+@app.command(
+    epilog="Examples:  mlops-infra ml restore --database last  |  "
+    "mlops-infra backup restore-volume mlops-ml/dump && mlops-infra ml restore"
+)
+def restore(
+    ctx: typer.Context,
+    database: str | None = typer.Option(
+        None, "--database", metavar="DUMP", help="Only the database, from a name in `ml dumps`, a file, or `last`."
+    ),
+    keys: list[Path] = typer.Option(
+        [], "--key", metavar="FILE", help="With --database: a private key; default: the site's own."
+    ),
+) -> int:
     """Replace the database and all objects by their backup.
 
     Shows the time of the backup, and asks. After an interruption run it again. Exit codes: as `up`.
     """
+    from mlops_infra.addons.ml.dump_view import database_restore_text
     from mlops_infra.addons.ml.restore import MlRestore, RestoreMl
+    from mlops_infra.addons.ml.restore_database import DatabaseRestorePlan, RestoreDatabase
     from mlops_infra.addons.ml.view import restore_text
-    from mlops_infra.app.change import change
+    from mlops_infra.app.change import PlatformChange, change
     from mlops_infra.app.follow_up import Followed
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.up import UpResult
@@ -46,10 +87,13 @@ def restore(ctx: typer.Context) -> int:
     options = options_of(ctx)
     if options.limit:
         raise UsageError("--limit is not possible: the stores are on several nodes")
-    views = {MlRestore: as_text(restore_text), Followed: silent}
+    if keys and database is None:
+        raise UsageError("--key needs --database", remedy="mlops-infra ml restore --database last --key FILE")
+    kind: PlatformChange[Any, Followed] = RestoreMl() if database is None else RestoreDatabase(database, keys)
+    views = {MlRestore: as_text(restore_text), DatabaseRestorePlan: as_text(database_restore_text), Followed: silent}
     terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), **views})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, RestoreMl(), word=platform.cluster.name).converged
+        done = change(platform, terminal, kind, word=platform.cluster.name).converged
     terminal.out.answer(up_shape(UpResult(done)))
     return done.exit_code
 

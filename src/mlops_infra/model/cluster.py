@@ -167,6 +167,16 @@ class Cluster(Section):
         return (*self.access.operator_namespaces, *self.team_names)
 
     @property
+    def dumps_ml_database(self) -> bool:
+        """Whether the masters keep encrypted dumps of MLflow's database."""
+        return self.ml.tracking and self.backup.ml_database and bool(self.pod_nodes)
+
+    @property
+    def unsaved_ml_data(self) -> str:
+        """What only backups of volumes can save, for messages."""
+        return "results, models and images" if self.dumps_ml_database else "experiments, models and images"
+
+    @property
     def ml_replicas(self) -> int:
         """Instances of the database and of the object store."""
         return self.ml.replicas or (3 if len(self.pod_nodes) >= 3 else 1)

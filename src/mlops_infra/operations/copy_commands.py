@@ -1,12 +1,14 @@
-"""Commands that a copy destination runs over SSH, for the workstation and for the masters' timer alike.
+"""Commands for a copy destination that is a directory, by SSH or on a master.
 
-Each reads its arguments from the first line of standard input, so that no path is ever part of a command line. Plain
-POSIX sh: the destination may be a small storage device.
+The workstation and the masters' timer use the same. Each reads its arguments from the first line of standard input, so
+that no path is ever part of a command line. Plain POSIX sh: the destination may be a small storage device.
 """
 
 from __future__ import annotations
 
-__all__ = ["COMMIT", "GET", "LIST", "LIST_REVOKED", "PIECE", "PUT", "REMOVE", "REVOKED"]
+from shlex import join
+
+__all__ = ["COMMIT", "GET", "LIST", "LIST_REVOKED", "PIECE", "PUT", "REMOVE", "REVOKED", "folder_guard"]
 
 PIECE = 16 * 1024 * 1024
 """Bytes that one exchange moves at the most."""
@@ -40,3 +42,17 @@ GET = f'read -r d n offset; cd "$d" && [ -f "$n" ] && tail -c "+$((offset + 1))"
 
 REMOVE = 'read -r d; cd "$d" || exit 1; while read -r n; do case $n in */*) ;; *) rm -f "./$n" ;; esac; done'
 """Input: directory, then one name a line."""
+
+_IS_APART = (
+    'there=$1; until [ -e "$there" ]; do there=$(dirname "$there"); done; disk=$(stat -c %d "$there/.") || exit 1; '
+    'for own in / /var/lib /var/lib/etcd "$2"; do [ ! -d "$own" ] || [ "$(stat -c %d "$own/.")" != "$disk" ] || '
+    '{ echo "$1 is on the same disk as $own: mount its disk or NAS on $(uname -n)" >&2; exit 1; }; done'
+)
+
+
+def folder_guard(folder: str, volumes: str) -> str:
+    """Returns a command for a node that fails unless this folder is on another disk than the system and the volumes.
+
+    Without its mount, backups would fill the disk whose loss they should survive. A NAS that hangs fails it too.
+    """
+    return join(("timeout", "-v", "60", "sh", "-c", _IS_APART, "sh", folder, volumes))

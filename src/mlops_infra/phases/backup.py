@@ -11,7 +11,7 @@ from mlops_infra.core import FailurePolicy, Handler, Phase, Resource, Step, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.backup import CopyDestination, S3Destination, SshDestination
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE
+from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE, folder_guard
 from mlops_infra.operations.etcd_snapshot import snapshot_script
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.outbound import outbound_proxy
@@ -20,6 +20,7 @@ from mlops_infra.resources import Directory, File, Missing, Packages, UnitState,
 
 __all__ = [
     "DIRECTORY",
+    "DUMP_RECIPIENTS",
     "RECIPIENTS",
     "SCRIPT",
     "UNIT",
@@ -39,6 +40,8 @@ SCRIPT = f"/usr/local/lib/mlops-infra/{UNIT}"
 DIRECTORY = "/var/lib/mlops-infra/backups"
 _SETTINGS = "/etc/mlops-infra/backup"
 RECIPIENTS = f"{_SETTINGS}/recipients"
+DUMP_RECIPIENTS = "/etc/mlops-infra/ml-dumps/recipients"
+"""The same public keys for the dumps of the ML database, which need no schedule."""
 _SERVICE = f"/etc/systemd/system/{UNIT}.service"
 _TIMER = f"/etc/systemd/system/{UNIT}.timer"
 _SECONDS = {"s": 1, "min": 60, "m": 60, "h": 3600, "": 1}
@@ -129,6 +132,10 @@ def _place(cluster: Cluster, place: CopyDestination, given: BackupInputs) -> tup
         keys = [given.secrets[f"{place.name}/{word}"].reveal() for word in ("access-key", "secret-key")]
         proxy = outbound_proxy(cluster, bucket_url(place.s3))
         return _s3(where, place.s3, keys[0], keys[1], given.texts.get(f"{place.name}/ca"), proxy=proxy)
+    if place.folder is not None:
+        guard = folder_guard(place.folder.path, cluster.storage.path)
+        settings = assignments(kind="folder", there=place.folder.path, guard=guard)
+        return Directory(where, mode=0o700), File(f"{where}/settings", settings, mode=0o600)
     return ()
 
 

@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.operations.copy_commands import folder_guard
 from mlops_infra.phases.addon.capabilities import data_of
 from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.backup import assignments, backup_timer, bucket_url, known_host, window_of
@@ -124,6 +125,9 @@ def volume_settings(cluster: Cluster, given: BackupInputs) -> dict[str, str]:
                 RESTIC_REPOSITORY=f"sftp:{place.name}:{ssh.directory.rstrip('/')}/{repository}",
                 address=ssh.address, port=str(ssh.port), user=ssh.user,
             )  # fmt: skip
+        elif folder := place.folder:
+            guard = folder_guard(folder.path, cluster.storage.path)
+            made["settings"] = assignments(RESTIC_REPOSITORY=f"{folder.path.rstrip('/')}/{repository}", guard=guard)
         elif s3 := place.s3:
             access, secret = (given.secrets[f"{place.name}/{word}-key"].reveal() for word in ("access", "secret"))
             made["settings"] = assignments(

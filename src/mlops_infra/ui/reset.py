@@ -63,6 +63,8 @@ def _done_text(done: ResetDone, style: Style) -> str:
             "`mlops-infra up` builds a new platform"
             + (", `mlops-infra backup restore` brings the old one back." if done.backup else ".")
         )
+    if done.dump:
+        lines.append(f"The latest dump of the ML database was kept: {done.dump}")
     return joined([line for line in (*lines, *_silent(done.plan, style)) if line])
 
 
@@ -73,6 +75,7 @@ def reset_shape(done: ResetDone) -> dict[str, Any]:
         "removed": {host: list(paths) for host, paths in done.plan.paths.items()},
         "volumes": list(done.plan.volumes),
         "backup": str(done.backup.bundle) if done.backup else None,
+        "ml_dump": str(done.dump) if done.dump else None,
         "silent": [one.host for one in done.plan.silent],
         "foreign_work": foreign_work_shape(done.plan.proposal.plan.foreign_work or ()),
         "results": results_shape(done.run.results),

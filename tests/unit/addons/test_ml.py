@@ -62,7 +62,6 @@ def objects(*arguments, **named):
         (cluster(1, {"replicas": 3}), "no two of three", False),
         (cluster(2), "one copy", True),
         (cluster(2, {"replicas": 3}), "only two of three", True),
-        (cluster(kubelet={}), "cached images", True),
         (cluster(backup={}), "in no backup", True),
         (cluster(versions={"kubernetes": "1.31.4"}), "1.34 to 1.36", True),
     ],
@@ -94,7 +93,7 @@ def test_good_files_have_no_findings():
 def test_the_stores_of_the_site_replace_ours():
     made = objects(cluster(ml={"database": DATABASE, "s3": S3}))
     workloads = {name for kind, name in made if kind in ("Deployment", "StatefulSet", "Cluster")}
-    assert workloads == {"mlflow", "registry", "keeper"}
+    assert workloads == {"mlflow", "registry", "keeper", "database-client"}
     assert "s3://site/ml/mlflow" in json.dumps(made["Deployment", "mlflow"])
 
 

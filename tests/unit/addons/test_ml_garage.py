@@ -321,9 +321,8 @@ class Dump:
         (self.tools / "stat").chmod(0o755)
 
     def __call__(self, *words, failing=0, pausing=""):
-        script = render(
-            "ml/dump.sh.j2", directory=str(self.directory), tools=str(self.tools), database=False, objects=True
-        )
+        places = {"directory": str(self.directory), "tools": str(self.tools)}
+        script = render("ml/dump.sh.j2", database=False, objects=True, reserve="total / 5", **places)
         return self.run(script, *words, FAILING=str(failing), PAUSING=pausing)
 
     def interrupted(self, command, act, about):

@@ -168,6 +168,27 @@ def test_nothing_is_touched_without_a_backup_and_the_old_kubeconfig_goes(
     assert "mlops-infra reset w2" in capsys.readouterr().out
 
 
+def test_the_latest_dump_of_the_ml_database_leaves_the_masters_first(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = "site-20270102T020000Z-nightly-mlflow-3.18.0-7-runs.dump.age"
+    site.more = {LOOK: CommandFact(0, f"/var/lib/mlops-infra/backups/{name}\n")}
+    applied: list[bool] = []
+    done = SimpleNamespace(exit_code=ExitCode.DONE, changed=True, results=())
+    monkeypatch.setattr(reset, "apply_proposal", lambda *_, **__: applied.append(True) or done)
+    reply = SimpleNamespace(rc=1, stderr="Input/output error")
+    session = SimpleNamespace(exchange=lambda *_, sink, **__: sink(b"encrypted") or reply)
+    site.platform.transport = SimpleNamespace(connect=lambda _: session)
+    person = Terminal(Output(), reset_views(), yes=True)
+    monkeypatch.setattr(site.platform, "refuse_stale_file", lambda _: None)
+    with pytest.raises(InfraError, match="Nothing was changed"):
+        change(site.platform, person, site.reset())
+    assert not applied
+    reply.rc = 0
+    kept = change(site.platform, person, site.reset()).dump
+    assert applied and kept is not None and (kept.name, kept.read_bytes()) == (name, b"encrypted")
+
+
 @pytest.mark.parametrize(("typed", "agrees"), [("site\n", True), ("y\n", False), ("yes\n", False), ("\n", False)])
 def test_only_the_name_of_the_platform_is_a_yes(monkeypatch: pytest.MonkeyPatch, typed: str, agrees: bool) -> None:
     monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True, readline=lambda: typed))

@@ -20,6 +20,7 @@ from test_caches import (
 )
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
 from test_failures import with_allow_list, with_claimed_name, with_dns_on, with_volume, with_volume_backups
+from test_ml_dump_check import with_dumps
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
@@ -206,6 +207,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "workbench.archives": [without_archive],
     "workbench.programs": [with_older_programs],
     "workbench.needs": [without_code_of_a_schedule],
+    "ml.dumps": [lambda: with_dumps((40, 5))],
     "workbench.collection": [with_failed_collection],
     "addons.state": [with_broken_addon],
     "api.deprecated": [lambda: watched([], [{"removed_release": "1.32"}])],

@@ -97,7 +97,7 @@ def test_commented_copy_destinations_in_the_example_are_valid() -> None:
     found = load(
         text + "\n".join(f"  {line}" for line in shown).replace("ssh-ed25519 AAAA…", key)
     ).cluster.backup.copies
-    assert [place.name for place in found] == ["vault", "cloud"]
+    assert [place.name for place in found] == ["vault", "cloud", "nas"]
 
 
 def test_all_errors_are_reported_at_once_in_file_order() -> None:

@@ -34,6 +34,7 @@ ELSEWHERE = {
     "ExtraVolume.path",  # on masters
     "BackupSettings.directory",  # written to
     "SshDestination.directory",  # on another host
+    "FolderDestination.path",  # on nodes
     "Folder.path",  # on workers
     "Shared.path",  # on workers
     "Storage.path",  # on workers

@@ -17,18 +17,27 @@ from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, server
 from mlops_infra.addons.ml.registry import REGISTRY
 from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, public_host, secret_sources
 from mlops_infra.addons.ml.stages import STORES, own_stores, stages
-from mlops_infra.addons.ml.tool import LOGIN_LABEL, hosts_phase
+from mlops_infra.addons.ml.tool import LOGIN_LABEL, PHASE, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
 from mlops_infra.app.capabilities.data import ManagesCopies
 from mlops_infra.app.capabilities.logins import GrantsLogins, LoginStore
 from mlops_infra.app.guards.capability import GuardsPlans
-from mlops_infra.core import ApiObject, Facts, Phase, Plan, Probe, Resource
+from mlops_infra.core import ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE, STORE_NAMES
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addon.capabilities import AddonData, HasInputs, HasWebPages, IsMonitored, Reports, RunsOnHosts
+from mlops_infra.phases.addon.capabilities import (
+    AddonData,
+    HasInputs,
+    HasWebPages,
+    IsMonitored,
+    OnHost,
+    Reports,
+    RunsOnHosts,
+)
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.report import HostReport
@@ -62,13 +71,20 @@ class MlServices(
             "mlflow": ml.tracking,
             "registry": ml.registry,
             "ml-keeper": ml.has_stores,
-            # It has rclone, with which a migration copies.
-            "ml-backup": has_dump(cluster) or len(stores) > 1,
+            # It has rclone, with which a migration copies, and pg_dump for a site's own PostgreSQL.
+            "ml-backup": has_dump(cluster) or len(stores) > 1 or (cluster.dumps_ml_database and not ml.has_database),
         }
         return tuple(part for part, is_on in wanted.items() if is_on)
 
     def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
         return stages(cluster, context)
+
+    def after(self, cluster: Cluster) -> Iterable[StepId]:
+        # The dump before a migration needs age and the public keys on the master.
+        return (StepId(PHASE, master.name) for master in cluster.hosts.masters if cluster.dumps_ml_database)
+
+    def on_host(self, cluster: Cluster, host: Host) -> OnHost:
+        return OnHost(packages=("age",) if cluster.dumps_ml_database and host in cluster.hosts.masters else ())
 
     def workloads_of(self, cluster: Cluster) -> dict[str, ApiObject]:
         own = super().workloads_of(cluster)

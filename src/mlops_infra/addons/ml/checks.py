@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.ml.addon import ADDON
 from mlops_infra.addons.ml.database import CLUSTER
+from mlops_infra.addons.ml.dump_check import recent_dump
 from mlops_infra.addons.ml.keeper import KEEPER
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.addons.ml.registry import registry_address
@@ -167,7 +168,7 @@ _CHECKS = (
         "distribution",
     ),
 )  # fmt: skip
-CHECKS = {LAST: _CHECKS}
+CHECKS = {LAST: (*_CHECKS, recent_dump)}
 
 
 def _script_test(id_: str, title: str, script: str, smoke: Smoke) -> SmokeCheck:

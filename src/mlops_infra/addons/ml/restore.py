@@ -50,7 +50,11 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
         """Raises InfraError if there is no complete copy, or if it would not fit."""
         cluster = platform.cluster
         if not has_dump(cluster):
-            raise ConfigError("The ML stores have no backups", remedy="They need `ml` and `backup.volumes.enabled`.")
+            raise ConfigError(
+                "The ML stores have no backups with their objects",
+                cause="These need `ml`, `backup.volumes.enabled` and a destination in `backup.copies`.",
+                remedy="For the database alone: mlops-infra ml restore --database last",
+            )
         remedy = f"Get it from a backup: mlops-infra backup restore-volume {NAMESPACE}/dump"
         admin = StoreAdmin(platform, "The copy of the ML stores cannot be read", "mlops-infra doctor")
         # `backup restore-volume` has just restarted its pod.

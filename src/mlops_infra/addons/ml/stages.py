@@ -8,7 +8,8 @@ from typing import Any
 
 from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects, operator_objects
-from mlops_infra.addons.ml.dump import dump_objects
+from mlops_infra.addons.ml.dump import client_objects, dump_objects
+from mlops_infra.addons.ml.dump_timer import dump_before_migration
 from mlops_infra.addons.ml.keeper import keeper_objects
 from mlops_infra.addons.ml.login import node_keeper_login, schedule_logins, serving_logins
 from mlops_infra.addons.ml.object_store import object_store_objects, servers_of
@@ -85,7 +86,8 @@ def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     first = (Operator(title, tuple(base), inventory="ml"), *waits)
     stored, served = (tuple(_stored(stores)), tuple(_served(stores))) if is_on else ((), ())
     before: tuple[Shell, ...] = until_ingresses_are_accepted(cluster)
-    services = addon_resources("ML services", served, inventory="ml-services", before=before)
+    dumping = (dump_before_migration(cluster),) if cluster.dumps_ml_database else ()
+    services = addon_resources("ML services", served, inventory="ml-services", before=(*before, *dumping))
     before += tuple(until_accepted(one) for one in stored if one["kind"] == CLUSTER.kind)
     if is_on and cluster.ml.has_object_store:
         before += (Shell("note the object store", kubectl_prelude() + tool(cluster, "claim", cluster.ml_store), 120),)
@@ -115,6 +117,7 @@ def _stored(stores: Stores) -> Iterator[Manifest]:
     yield from database_objects(stores) if ml.has_database else ()
     yield from object_store_objects(stores) if ml.has_object_store else ()
     yield from dump_objects(stores) if has_dump(stores.cluster) else ()
+    yield from client_objects(stores) if stores.cluster.dumps_ml_database else ()
     yield from (node_login(stores),) if ml.registry else ()
     if stores.cluster.workbench.enabled:
         for team in ("", *stores.cluster.team_names):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from shlex import join
 
 from mlops_infra.addons.ml.collect_timer import timer_resources
+from mlops_infra.addons.ml.dump import CLIENT
+from mlops_infra.addons.ml.dump_timer import dump_resources
 from mlops_infra.addons.ml.registry import node_file
 from mlops_infra.addons.ml.seaweedfs import replication
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump, instances_of
@@ -17,11 +19,12 @@ from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import File, UnitState, daemon_reload, kubectl_prelude
 
-__all__ = ["LOGINS_SCRIPT", "LOGIN_LABEL", "hosts_phase", "tool"]
+__all__ = ["LOGINS_SCRIPT", "LOGIN_LABEL", "PHASE", "hosts_phase", "tool"]
 
 LOGIN_LABEL = "mlops-infra-login"
 """Of the Secrets with the logins of a grant; its value is the grant's id."""
-_PHASE, _UNIT = "ml-hosts", "mlops-infra-ml-logins"
+PHASE = "ml-hosts"
+_UNIT = "mlops-infra-ml-logins"
 LOGINS_SCRIPT = f"/usr/local/lib/mlops-infra/{_UNIT}"
 """On every master: it makes the logins of the services equal to the grants."""
 
@@ -37,7 +40,7 @@ def tool(cluster: Cluster, *arguments: str) -> str:
         services=["mlflow"] * ml.tracking + ["registry"] * ml.registry,
         seaweedfs=SEAWEEDFS in cluster.ml_stores, replication=replication(cluster), label=LOGIN_LABEL,
         own_buckets=OWN_BUCKETS, buckets=ml.buckets, shared=",".join(ml.buckets),
-        operator=cluster.versions.cloudnative_pg,
+        operator=cluster.versions.cloudnative_pg, client=CLIENT if cluster.dumps_ml_database else "",
     )  # fmt: skip
 
 
@@ -49,14 +52,14 @@ def _node_selector(cluster: Cluster, store: str) -> str:
 
 
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Nodes learn the registry. Masters get timers that delete expired logins and unused packs."""
+    """Nodes learn the registry. Masters get timers that dump the database, and delete expired logins and packs."""
     stores = Stores(cluster, context)
     steps = tuple(
-        Step(_PHASE, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
+        Step(PHASE, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
         for host in (cluster.nodes if cluster.ml.has_stores and cluster.pod_nodes else ())
         if (resources := _resources(stores, host))
     )
-    return Phase(_PHASE, "ML services on hosts", steps, FailurePolicy(1.0))
+    return Phase(PHASE, "ML services on hosts", steps, FailurePolicy(1.0))
 
 
 def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
@@ -68,6 +71,7 @@ def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
     return (
         *pulls,
         *(timer_resources() if cluster.workbench.enabled else ()),
+        *(dump_resources(cluster, stores.context.backup.recipients) if cluster.dumps_ml_database else ()),
         File(script, f"#!/bin/sh\n# Written by mlops-infra.\n{kubectl_prelude()}{tool(cluster, 'logins')}", mode=0o755),
         File(f"{unit}.service", render("ml/logins.service.j2", script=script), notifies=reload),
         File(f"{unit}.timer", render("ml/logins.timer.j2"), notifies=reload),

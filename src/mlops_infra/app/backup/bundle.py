@@ -20,8 +20,8 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 
 __all__ = [
-    "KEYS", "SNAPSHOT", "BundleError", "Identity", "Manifest", "extract", "identity_of", "opened", "read_manifest",
-    "verify",
+    "KEYS", "SNAPSHOT", "BundleError", "Identity", "Manifest", "decrypted", "extract", "identity_of", "opened",
+    "read_manifest", "verify",
 ]  # fmt: skip
 
 MANIFEST = "manifest.json"
@@ -175,9 +175,16 @@ def _manifest(path: Path, tar: tarfile.TarFile, first: tarfile.TarInfo | None) -
 
 @contextmanager
 def opened(path: Path, identities: Sequence[Any], *, whole: bool = True) -> Iterator[tarfile.TarFile]:
-    """The tar in the bundle. A thread decrypts it while it is read: nothing is written to the disk unencrypted.
+    """The tar in the bundle. `whole`: also decrypt what follows the end of the tar, to detect damage there."""
+    with decrypted(path, identities, whole=whole) as plain, tarfile.open(fileobj=plain, mode="r|") as tar:
+        yield tar
 
-    `whole`: also decrypt what follows the end of the tar, to detect damage there.
+
+@contextmanager
+def decrypted(path: Path, identities: Sequence[Any], *, whole: bool = True) -> Iterator[IO[bytes]]:
+    """The content of an age file. A thread decrypts it while it is read: nothing is written to the disk unencrypted.
+
+    Raises BundleError at the end if the file is damaged or needs another key. `whole`: also check what was not read.
     """
     try:
         file = path.open("rb")
@@ -189,8 +196,7 @@ def opened(path: Path, identities: Sequence[Any], *, whole: bool = True) -> Iter
     with os.fdopen(reading, "rb") as plain:
         thread.start()
         try:
-            with tarfile.open(fileobj=plain, mode="r|") as tar:
-                yield tar
+            yield plain
             while whole and plain.read(_PIECE):
                 pass
         except (tarfile.TarError, EOFError) as error:

@@ -1,9 +1,10 @@
-"""Copy destinations: a directory on another host, or a bucket. Bundles are encrypted before they are copied."""
+"""Copy destinations: a directory on another host or disk, or a bucket. Bundles are encrypted before the copy."""
 
 from __future__ import annotations
 
 import base64
 import hashlib
+from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,13 +15,24 @@ from mlops_infra.app.backup.bundle import verify
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.s3 import S3CopyStore
 from mlops_infra.app.backup.store import Stored, directory_of, newest_first, staged, stored_of
+from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.secrets import resolve
-from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.errors import ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.backup import CopyDestination, SshDestination
 from mlops_infra.model.site import Site
-from mlops_infra.operations.copy_commands import COMMIT, GET, LIST, LIST_REVOKED, PIECE, PUT, REMOVE, REVOKED
+from mlops_infra.operations.copy_commands import (
+    COMMIT,
+    GET,
+    LIST,
+    LIST_REVOKED,
+    PIECE,
+    PUT,
+    REMOVE,
+    REVOKED,
+    folder_guard,
+)
 from mlops_infra.transport import Session, Target, Transport
 from mlops_infra.transport.errors import LinkLost, TimedOut, explain
 
@@ -77,50 +89,44 @@ class CopiedBundle:
         return ExitCode.PARTLY if any(one.problem for one in self.copies) else ExitCode.DONE
 
 
-class SshCopyStore:
-    """A directory on another host, reached by SSH."""
+class _DirectoryCopyStore(ABC):
+    """A directory in which a shell runs the commands of `copy_commands`."""
 
-    def __init__(self, name: str, place: SshDestination, transport: Transport, base: Path) -> None:
+    def __init__(self, name: str, directory: str) -> None:
         self.name = name
-        self._place = place
-        self._transport = transport
-        self._target = Target(
-            f"copy:{name}", place.address, place.port, place.user,
-            identity=referenced_path(base, place.identity), agent=False, sudo="root",
-            host_key=fingerprint(place.host_key),
-        )  # fmt: skip
+        self._directory = directory
         self._session: Session | None = None
 
     def names(self) -> list[tuple[str, int]]:
-        text = self._run(LIST, f"{self._place.directory}\n".encode()).decode("utf-8", "replace")
+        text = self._run(LIST, f"{self._directory}\n".encode()).decode("utf-8", "replace")
         pairs = (line.partition(" ") for line in text.splitlines())
         return [(name, int(size)) for size, _, name in pairs if size.isdigit()]
 
     def revoked(self) -> list[str]:
-        return self._run(LIST_REVOKED, f"{self._place.directory}\n".encode()).decode("utf-8", "replace").split()
+        return self._run(LIST_REVOKED, f"{self._directory}\n".encode()).decode("utf-8", "replace").split()
 
     def put(self, path: Path, digest: str) -> None:
         offset = 0
         with path.open("rb") as file:
             while (piece := file.read(PIECE)) or offset == 0:
-                self._resume(PUT, f"{self._place.directory} {path.name} {offset}\n".encode() + piece)
+                self._resume(PUT, f"{self._directory} {path.name} {offset}\n".encode() + piece)
                 offset += len(piece)
                 if not piece:
                     break
-        self._run(COMMIT, f"{self._place.directory} {path.name} {digest}\n".encode())
+        self._run(COMMIT, f"{self._directory} {path.name} {digest}\n".encode())
 
     def get(self, name: str, target: Path) -> None:
         offset = 0
         with target.open("wb") as out:
             while True:
-                piece = self._resume(GET, f"{self._place.directory} {name} {offset}\n".encode())
+                piece = self._resume(GET, f"{self._directory} {name} {offset}\n".encode())
                 out.write(piece)
                 offset += len(piece)
                 if len(piece) < PIECE:
                     return
 
     def remove(self, names: Sequence[str]) -> None:
-        self._run(REMOVE, "\n".join([self._place.directory, *names, ""]).encode())
+        self._run(REMOVE, "\n".join([self._directory, *names, ""]).encode())
 
     def _resume(self, command: str, stdin: bytes) -> bytes:
         """Runs a command that may safely run twice, over a new connection if the old one breaks."""
@@ -130,6 +136,23 @@ class SshCopyStore:
             except (LinkLost, TimedOut):
                 self._session = None
         return self._run(command, stdin)
+
+    @abstractmethod
+    def _run(self, command: str, stdin: bytes) -> bytes: ...
+
+
+class SshCopyStore(_DirectoryCopyStore):
+    """A directory on another host, reached by SSH."""
+
+    def __init__(self, name: str, place: SshDestination, transport: Transport, base: Path) -> None:
+        super().__init__(name, place.directory)
+        self._place = place
+        self._transport = transport
+        self._target = Target(
+            f"copy:{name}", place.address, place.port, place.user,
+            identity=referenced_path(base, place.identity), agent=False, sudo="root",
+            host_key=fingerprint(place.host_key),
+        )  # fmt: skip
 
     def _run(self, command: str, stdin: bytes) -> bytes:
         if self._session is None:
@@ -146,6 +169,32 @@ class SshCopyStore:
         return reply.stdout
 
 
+class FolderCopyStore(_DirectoryCopyStore):
+    """A folder on another disk or a NAS, reached through the first master that responds."""
+
+    def __init__(self, name: str, folder: str, context: SiteContext, transport: Transport) -> None:
+        super().__init__(name, folder)
+        self._context = context
+        self._transport = transport
+
+    def _run(self, command: str, stdin: bytes) -> bytes:
+        if self._session is None:
+            silent = UnreachableError(f"no master responds that could reach {self._directory}")
+            self._session = on_first_master(self._context, self._transport, lambda _, session: session, silent)
+        guard = folder_guard(self._directory, self._context.cluster.storage.path)
+        reply = self._session.exchange(f"{guard} || exit 1; {command}", stdin, deadline=_DEADLINE)
+        if reply.rc != 0:
+            master = self._session.name
+            raise InfraError(
+                f"{self._directory} on {master} cannot be used",
+                host=master,
+                details=reply.stderr[-600:],
+                cause="Its disk or NAS is not mounted or is full, or root may not write there.",
+                remedy=f"mlops-infra hosts exec --limit {master} -- df -h {self._directory}",
+            )
+        return reply.stdout
+
+
 def fingerprint(public_key: str) -> str:
     """`SHA256:…` of a public key line, as `ssh-keygen -lf` prints it."""
     blob = base64.b64decode(public_key.split()[1])
@@ -157,6 +206,8 @@ def open_copy_store(place: CopyDestination, context: SiteContext, transport: Tra
     base = context.site.config.parent
     if place.ssh is not None:
         return SshCopyStore(place.name, place.ssh, transport, base)
+    if place.folder is not None:
+        return FolderCopyStore(place.name, place.folder.path, context, transport)
     if place.s3 is None:
         raise AssertionError("the model demands one of them")
     keys = [

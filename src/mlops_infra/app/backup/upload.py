@@ -6,14 +6,14 @@ import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from mlops_infra.app.backup.bundle import SNAPSHOT, BundleError, opened
 from mlops_infra.errors import InfraError
 from mlops_infra.transport import Session
 from mlops_infra.transport.errors import explain
 
-__all__ = ["COMMIT_COMMAND", "PIECE", "PIECE_COMMAND", "upload"]
+__all__ = ["COMMIT_COMMAND", "PIECE", "PIECE_COMMAND", "send_pieces", "upload"]
 
 PIECE = 16 * 1024 * 1024
 _DEADLINE = 300.0
@@ -49,20 +49,33 @@ def upload(
     `commit`: the command that completes the upload; its input is directory, sha256 and `bundle`. `report` gets the
     uploaded and the total bytes. Raises BundleError, or InfraError for a host that cannot store it.
     """
-    digest, offset = hashlib.sha256(), 0
     with ThreadPoolExecutor(len(sessions), thread_name_prefix="upload") as pool, opened(path, identities) as tar:
         while (member := tar.next()) is not None and member.name != SNAPSHOT:
             pass
         source = tar.extractfile(member) if member is not None else None
         if source is None or member is None:
             raise BundleError(f"{path} has no snapshot of etcd")
-        while piece := source.read(PIECE):
-            head = f"{directory} {offset}\n".encode()
-            _all(pool, sessions, PIECE_COMMAND, head + piece)
-            digest.update(piece)
-            offset += len(piece)
-            report(offset, member.size)
-        _all(pool, sessions, commit, f"{directory} {digest.hexdigest()} {bundle}\n".encode())
+        size = member.size
+        digest = send_pieces(pool, sessions, source, directory, lambda done: report(done, size))
+        _all(pool, sessions, commit, f"{directory} {digest} {bundle}\n".encode())
+    return digest
+
+
+def send_pieces(
+    pool: ThreadPoolExecutor,
+    sessions: Mapping[str, Session],
+    source: IO[bytes],
+    directory: str,
+    report: Callable[[int], None] = lambda done: None,
+) -> str:
+    """Writes `source` to the file snapshot.part in this directory of all hosts, and returns its sha256."""
+    digest = hashlib.sha256()
+    offset = 0
+    while piece := source.read(PIECE):
+        _all(pool, sessions, PIECE_COMMAND, f"{directory} {offset}\n".encode() + piece)
+        digest.update(piece)
+        offset += len(piece)
+        report(offset)
     return digest.hexdigest()
 
 

@@ -31,7 +31,7 @@ from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.phases.addon.capabilities import HasInputs
 from mlops_infra.phases.addon.manifests import pinned_files
 from mlops_infra.phases.addon.registry import having
-from mlops_infra.phases.context import AptKey, BackupInputs, PhaseContext
+from mlops_infra.phases.context import AptKey, PhaseContext
 from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_addons.inputs import Prepared
 from mlops_infra.render.catalogue import artifact, fetch, version_key
@@ -84,16 +84,13 @@ def phase_context(
     copies["format"] = Secret(f"{FORMAT}\n")
     if generated.replaces_key:
         copies["recipient"] = Secret(generated.recipient + "\n")
-    backup = BackupInputs(own=generated.recipient)
-    if cluster.backup.hosts_reach_copies:
-        backup = scheduled_inputs(context, generated, secrets)
     inputs = PhaseContext(
         secrets[STATS_PASSWORD],
         manifest,
         apt_key,
         copies,
         seed,
-        backup=backup,
+        backup=scheduled_inputs(context, generated, secrets),
         mirror_logins=logins,
         image_digests=_image_digests(context),
         maintenance=context.maintenance,

@@ -25,6 +25,8 @@ def scheduled_inputs(context: SiteContext, generated: Generated, known: Mapping[
     """
     cluster, base = context.cluster, context.site.config.parent
     recipients = tuple(dict.fromkeys(filter(None, (generated.recipient, *cluster.backup.recipients))))
+    if not cluster.backup.hosts_reach_copies:
+        return BackupInputs(recipients, own=generated.recipient)
     secrets: dict[str, Secret] = {}
     texts: dict[str, str] = {}
     for place in cluster.backup.copies:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
-from mlops_infra.app.backup.store import newest
+from mlops_infra.app.backup.database_dumps import DatabaseDump, dump_of, fetch_dump, latest
+from mlops_infra.app.backup.store import directory_of, newest
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.foreign_losses import Loss, losses_of
 from mlops_infra.app.no_api import no_api
@@ -67,9 +68,15 @@ class ResetPlan:
 
     @property
     def backups(self) -> Mapping[str, int]:
-        """The number of bundles that the masters have made themselves, by host."""
+        """The number of bundles and dumps that the masters have made themselves, by host."""
         hosts = [host for host, path in self._all() if str(path.parent) == _BACKUPS]
         return {host: hosts.count(host) for host in hosts}
+
+    @property
+    def latest_dump(self) -> DatabaseDump | None:
+        """Of those of the ML database on the masters."""
+        dumps = (dump_of(path.name, host) for host, path in self._all() if str(path.parent) == _BACKUPS)
+        return latest(filter(None, dumps))
 
     @property
     def losses(self) -> set[str]:
@@ -84,11 +91,15 @@ class ResetPlan:
 
 @dataclass(frozen=True, slots=True)
 class ResetDone:
-    """`backup`: what was made before; None where there was nothing to back up, or nobody wanted it."""
+    """`backup`: what was made before; None where there was nothing to back up, or nobody wanted it.
+
+    `dump`: the copy of the latest dump of the ML database on this workstation.
+    """
 
     plan: ResetPlan
     run: RunResult
     backup: NewBundle | None = None
+    dump: Path | None = None
 
     @property
     def exit_code(self) -> ExitCode:
@@ -179,11 +190,12 @@ class Reset:
             if planned.etcd and self.backs_up and not self.names:
                 backup = self._back_up(platform)
                 person.show(backup)
+            dump = self._keep_dump(platform, again.latest_dump)
             run = apply_proposal(platform, person, again.proposal, exactly=False)
         if not self.names and run.changed:
             # It is for a cluster that does not exist any more. `up` fetches that of the next one.
             platform.context.site.kubeconfig.unlink(missing_ok=True)
-        return ResetDone(planned, run, backup)
+        return ResetDone(planned, run, backup, dump)
 
     def _reasons(self, cluster: Cluster, found: ResetPlan, seen: Observation) -> Iterator[str]:
         """What forbids it."""
@@ -197,6 +209,19 @@ class Reset:
         refusals = [finding for finding in found.unsaved if finding.severity == "refuse"]
         yield from (finding.brief for finding in refusals)
         yield from dict.fromkeys(f"  try: {finding.remedy}" for finding in refusals)
+
+    def _keep_dump(self, platform: Platform, dump: DatabaseDump | None) -> Path | None:
+        if dump is None or not self.backs_up:
+            return None
+        try:
+            return fetch_dump(platform, dump, directory_of(platform.cluster, platform.context.site))
+        except InfraError as error:
+            raise InfraError(
+                f"Nothing was changed: {error.brief}",
+                host=error.host,
+                details=error.details,
+                remedy="Run it again. To lose the dumps of the ML database: --no-backup",
+            ) from error
 
     def _back_up(self, platform: Platform) -> NewBundle:
         try:

@@ -118,7 +118,7 @@ def generated_for(
             f"{own} is the key of this workstation, which would take the place of the dropped one",
             remedy=f"Move {key_path(site)} to a safe place: earlier backups need it. Then run this again.",
         )
-    if recipient is None and (is_dropped or cluster.backup.schedule.enabled):
+    if recipient is None and (is_dropped or cluster.backup.schedule.enabled or cluster.dumps_ml_database):
         public, private = generator.key
         return Generated(secrets, public, (*new, NEW_KEY), private, is_dropped)
     return Generated(secrets, recipient or "", tuple(new), None, is_dropped)

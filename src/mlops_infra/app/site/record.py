@@ -23,7 +23,7 @@ from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.backup import RECIPIENTS
+from mlops_infra.phases.backup import DUMP_RECIPIENTS, RECIPIENTS
 from mlops_infra.phases.record import CONFIG_COPY, DIRECTORY
 from mlops_infra.transport import Transport
 
@@ -49,13 +49,14 @@ _CONFIG = ReadText(CONFIG_COPY, 4 << 20)
 _LOG = ReadText(f"{DIRECTORY}/applied.log")
 FORMAT_FILE = ReadText(f"{DIRECTORY}/format")
 _TIMER = ReadText(RECIPIENTS)
+_DUMPS = ReadText(DUMP_RECIPIENTS)
 PROBES: frozenset[Probe[Any]] = frozenset(
-    {SECRETS, RECIPIENT, _CONFIG, _LOG, FORMAT_FILE, _TIMER, MANIFEST, ADMIN_KUBECONFIG}
+    {SECRETS, RECIPIENT, _CONFIG, _LOG, FORMAT_FILE, _TIMER, _DUMPS, MANIFEST, ADMIN_KUBECONFIG}
 )
 """For each master."""
 CONFIG_FILES = (_CONFIG, _LOG)
 """The files that show which cluster.yaml is the current one."""
-BACKUP_FILES = (RECIPIENT, _TIMER, _CONFIG)
+BACKUP_FILES = (RECIPIENT, _TIMER, _DUMPS, _CONFIG)
 """The files that name the keys for which a backup is encrypted."""
 _LINE = re.compile(r"^(-|\d[\dT:.-]+Z) ([0-9a-f]{64}) ?(.*)$", re.MULTILINE)
 _PUBLIC_KEY = re.compile(r"\bage1[0-9a-z]{58}\b")
@@ -122,9 +123,9 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
     ours = {n: facts[n] for n in names if n in facts and _is_of(cluster, facts[n])}
     newest = sorted(ours.values(), key=lambda one: max((entry.time for entry in _log(one)), default=""), reverse=True)
     configs = [text for one in newest if (text := one.value(_CONFIG))]
-    scheduled = next((keys for one in newest if (keys := _keys(one, _TIMER))), ())
-    # The timer's list begins with the platform's own key, in all releases.
-    own = [key for one in newest for key in (*_keys(one, _TIMER), *_keys(one, RECIPIENT))]
+    scheduled = next((keys for one in newest if (keys := _keys(one, _TIMER) or _keys(one, _DUMPS))), ())
+    # A timer's list begins with the platform's own key, in all releases.
+    own = [key for one in newest for key in (*_keys(one, _TIMER), *_keys(one, _DUMPS), *_keys(one, RECIPIENT))]
     named = _PUBLIC_KEY.findall(re.sub("#.*", "", configs[0])) if configs else ()
     unread = {name: failed for name, one in ours.items() if (failed := failed_reads(one, PROBES & one.keys()))}
     is_whole = any(one.value(_CONFIG) for name, one in ours.items() if name not in unread)

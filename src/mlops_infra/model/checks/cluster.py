@@ -243,7 +243,7 @@ def check_backup(cluster: Cluster) -> Iterator[ConfigFinding]:
     # Where the ML stores cannot be backed up at all, `check_ml` warns.
     can_save_ml = cluster.ml.has_own_stores and cluster.backup.saves_volumes and cluster.storage.is_ours
     if can_save_ml and not cluster.backup.schedule.enabled:
-        message = "experiments, models and images are in no backup, unless somebody runs `mlops-infra backup volumes`"
+        message = f"{cluster.unsaved_ml_data} are in no backup, unless somebody runs `mlops-infra backup volumes`"
         hint = "set `backup.schedule.enabled: true`, then run `mlops-infra up`"
         yield ConfigFinding(("backup", "schedule", "enabled"), message, hint, warning=True)
     if cluster.backup.schedule.enabled and not cluster.backup.copies:

@@ -17,7 +17,6 @@ from mlops_infra.model.sections.units import seconds_of
 
 __all__ = ["BUCKET", "check_ml", "check_store", "outdated_store"]
 
-_IMAGE_GC = "imageGCHighThresholdPercent"
 BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 """The rules of Amazon S3, which Garage follows. Buckets of a site's own store may be older than these."""
 
@@ -101,11 +100,7 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
         message = "only two of three instances of the ML stores can run: they take no writes while a node is out"
         yield ConfigFinding(("ml", "replicas"), message, "add a worker", warning=True)
     if hint := _missing_for_backups(cluster):
-        yield ConfigFinding(keys, "experiments, models and images are in no backup", hint, warning=True)
-    if ml.has_object_store and cluster.kubelet.config.get(_IMAGE_GC) is None:
-        message = "cached images may fill 85% of a node's disk, and the object store refuses uploads from 80% on"
-        hint = f"set `{_IMAGE_GC}: 70` and `imageGCLowThresholdPercent: 60` in `kubelet.config`"
-        yield ConfigFinding(keys, message, hint, warning=True)
+        yield ConfigFinding(keys, f"{cluster.unsaved_ml_data} are in no backup", hint, warning=True)
     operator = cluster.versions.cloudnative_pg
     supported = traits("cloudnative_pg", operator).get("kubernetes_minors")
     if ml.has_database and supported and minor_of(cluster.versions.kubernetes) not in supported:

@@ -31,6 +31,7 @@ from mlops_infra.model.sections.values import (
 __all__ = [
     "BackupSettings",
     "CopyDestination",
+    "FolderDestination",
     "Recipient",
     "S3Destination",
     "Schedule",
@@ -128,18 +129,26 @@ class S3Destination(Section):
     """The CA certificate of the store, relative to cluster.yaml, if the system does not trust it."""
 
 
+class FolderDestination(Section):
+    """A folder on another disk of a single server, or on a NAS that the site has mounted on all nodes."""
+
+    path: Annotated[RemotePath, AfterValidator(_without_slash)]
+    """An absolute path; it is created if missing. It is not used while it is on the disk of the system or the data."""
+
+
 class CopyDestination(Section):
-    """A destination for copies of bundles: either `ssh` or `s3`."""
+    """A destination for backups: one of `ssh`, `s3` and `folder`."""
 
     name: DestinationName
     """Its name in commands and messages."""
     ssh: SshDestination | None = None
     s3: S3Destination | None = None
+    folder: FolderDestination | None = None
 
     @model_validator(mode="after")
     def _has_one_kind(self) -> Self:
-        if (self.ssh is None) == (self.s3 is None):
-            raise ValueError("a copy destination needs either `ssh` or `s3`")
+        if [self.ssh, self.s3, self.folder].count(None) != 2:
+            raise ValueError("a copy destination needs either `ssh` or `s3`, or else `folder`")
         return self
 
 
@@ -172,7 +181,7 @@ class BackupSettings(Section):
     recipients: tuple[Recipient, ...] = ()
     """Public keys of age (`age1…`) that can decrypt bundles, in addition to the key generated at first use."""
     keep: int = Field(default=14, ge=1)
-    """The newest bundles of this cluster, and snapshots of each volume, that stay; older ones are removed."""
+    """How many bundles, snapshots of each volume and nightly dumps of the ML database stay; older ones are removed."""
     keep_days: int = Field(default=90, ge=1)
     """Where the newest earlier bundle is older than this many days, the clock may be wrong: nothing is removed."""
     remove_by_age: bool = False
@@ -180,6 +189,9 @@ class BackupSettings(Section):
     It needs `keep_days` in the file. Where that is set and this is not, `backup prune` asks once."""
     copies: tuple[CopyDestination, ...] = ()
     """Copy destinations for each new bundle."""
+    ml_database: bool = True
+    """Each master dumps MLflow's database every night, and one does before a new MLflow migrates it. Set `false` only
+    if others back up the site's own PostgreSQL."""
     schedule: Schedule = Schedule()
     volumes: Volumes = Volumes()
 
