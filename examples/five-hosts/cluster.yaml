@@ -41,12 +41,10 @@ kubelet:
       nodefs.inodesFree: 5%
       imagefs.available: 15%
       imagefs.inodesFree: 5%
-    imageGCHighThresholdPercent: 70
-    imageGCLowThresholdPercent: 60
     singleProcessOOMKill: true
 containerd: {max_open_files: 1048576}
 monitoring: {replicas: 2, login: {enabled: true}, grafana: {volume: 1Gi}}
-backup: {schedule: {enabled: true}, volumes: {enabled: true}}
+backup: {schedule: {enabled: true}}
 logging: {store: victorialogs}
 security: {encrypt_secrets: true}
 metallb: {pool: [10.119.42.100-10.119.42.110]}

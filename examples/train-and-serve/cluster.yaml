@@ -30,11 +30,9 @@ kubelet:
       nodefs.inodesFree: 5%
       imagefs.available: 15%
       imagefs.inodesFree: 5%
-    imageGCHighThresholdPercent: 70
-    imageGCLowThresholdPercent: 60
     singleProcessOOMKill: true
 containerd: {max_open_files: 1048576}
-backup: {schedule: {enabled: true}, volumes: {enabled: true}}
+backup: {schedule: {enabled: true}}
 security: {encrypt_secrets: true}
 metallb: {enabled: false}
 # A new file enables these two, and also the registry, the queue and central logs.

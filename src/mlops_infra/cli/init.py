@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from typing import Any
 
 import typer
 
 from mlops_infra.app.init.ansible.convert import convert
 from mlops_infra.app.init.ansible.inventory import read_inventory
 from mlops_infra.app.init.answers import Answers, NewHost, parse_host
+from mlops_infra.app.init.backup_destination import parse_destination, prepare_destination
 from mlops_infra.app.init.existing.login import Login
 from mlops_infra.app.init.new_config import refuse_existing, write_cluster_file
 from mlops_infra.app.init.option_values import refuse_invalid
-from mlops_infra.cli.init_questions import ask_hosts, ask_name, ask_optional, parse_size
+from mlops_infra.cli.init_questions import ask_destination, ask_hosts, ask_name, ask_optional, parse_size
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
-from mlops_infra.model.loading.problem import Problem
+from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.ui.config import show_json, show_warnings, show_written
+from mlops_infra.ui.console import write
 
 __all__ = ["init"]
 
@@ -44,6 +47,13 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     store_size: str = typer.Option(
         "", "--store-size", metavar="SIZE", help="With --ml: the size of the object store, such as 2Ti; default: 100Gi."
     ),
+    backup_to: str = typer.Option(
+        "",
+        "--backup-to",
+        metavar="WHERE",
+        help="The destination of backups: /FOLDER on another disk or a mounted NAS, USER@HOST:/FOLDER, "
+        "https://HOST/BUCKET or s3://BUCKET. A region or a host key may follow after a space.",
+    ),
     from_ansible: Path | None = typer.Option(None, "--from-ansible", metavar="FILE", help="An Ansible inventory."),
     from_cluster: str = typer.Option(
         "", "--from-cluster", metavar="ADDRESS", help="A master of a cluster that kubeadm has set up."
@@ -58,7 +68,7 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     From options, from an Ansible inventory, from a running cluster, or from questions at the terminal.
 
     Examples:  mlops-infra init  |  mlops-infra init --from-ansible hosts.ini --name mlops  |
-    mlops-infra init --user ubuntu --master gpu-1=10.0.0.3 --gpu gpu-1 --ml ml.example.com  |
+    mlops-infra init --user ubuntu --master gpu-1=10.0.0.3 --gpu gpu-1 --ml ml.example.com --backup-to /mnt/nas/ml  |
     mlops-infra init --from-cluster 10.0.0.3 --user ubuntu  |
     mlops-infra init --name mlops --user ubuntu --lb lb-1=10.0.0.2 --master m1=10.0.0.3 --worker w1=10.0.0.4
     """
@@ -77,6 +87,7 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         "--ml": ml.strip(),
     }
     refuse_invalid(values, {"lb": lb, "master": master, "worker": worker}, pool)
+    destination = _destination(backup_to, is_adopting=bool(from_cluster))
     if from_cluster:
         hosts = {"--from-ansible": from_ansible, "--lb": lb, "--master": master, "--worker": worker}
         _refuse_beside("--from-cluster", {**hosts, "--external-lb": external_lb, "--pool": pool})
@@ -112,14 +123,46 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     answers.endpoint, answers.kubernetes = endpoint or answers.endpoint, kubernetes or answers.kubernetes
     answers.pool, answers.ml, answers.gpus = pool or answers.pool, ml.strip() or None, gpu
     answers.store_size = size
+    answers.backup_to = destination
+    refuse_existing(options.config, force=force)
     if will_ask:
         ask_optional(answers)
-    warnings = write_cluster_file(options.config, answers, force=force)
+    elif may_ask and sys.stdout.isatty() and not (destination or from_cluster or options.json):
+        # A program that captures the output would wait for the answer to a question that nobody sees.
+        answers.backup_to = ask_destination()
+    _write(options, answers, ignored, force=force, is_adopting=bool(from_cluster))
+
+
+def _write(options: Options, answers: Answers, ignored: list[str], *, force: bool, is_adopting: bool) -> None:
+    steps = prepare_destination(answers.backup_to, options.config) if answers.backup_to else []
+    try:
+        warnings = write_cluster_file(options.config, answers, force=force)
+    except ConfigProblems:
+        # The file is written all the same.
+        _show_steps(steps)
+        raise
     if options.json:
         show_warnings(warnings)
         show_json({"written": str(options.config), "ignored": ignored})
     else:
-        show_written(str(options.config), warnings, is_adopting=bool(from_cluster))
+        show_written(str(options.config), warnings, is_adopting=is_adopting)
+    _show_steps(steps)
+
+
+def _show_steps(steps: list[str]) -> None:
+    write(sys.stderr, "".join(f"{step}\n" for step in steps))
+
+
+def _destination(given: str, *, is_adopting: bool) -> dict[str, Any] | None:
+    """The value of --backup-to. Raises UsageError."""
+    if not given:
+        return None
+    if is_adopting:
+        raise UsageError("--from-cluster writes only what runs", remedy="add `backup` after the adoption")
+    try:
+        return parse_destination(given)
+    except ValueError as error:
+        raise UsageError(f"--backup-to: {error}") from None
 
 
 def _store_size(given: str, *, may_have_ml: bool) -> str | None:

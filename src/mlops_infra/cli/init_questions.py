@@ -2,31 +2,25 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable
 from functools import partial
-from importlib.util import find_spec
 from typing import Any, TypeVar
 
 import typer
 from pydantic import TypeAdapter, ValidationError
 
 from mlops_infra.app.init.answers import Answers
-from mlops_infra.app.init.new_config import S3_KEYS
-from mlops_infra.model.sections.backup import S3Destination
+from mlops_infra.app.init.backup_destination import FORMS, parse_destination
 from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.units import Size, size_of
 from mlops_infra.model.sections.values import ClusterName, HostOrAddress, NodeName, is_dns_name
 from mlops_infra.ui.console import write
 
-__all__ = ["ask_hosts", "ask_name", "ask_optional", "parse_size"]
+__all__ = ["ask_destination", "ask_hosts", "ask_name", "ask_optional", "parse_size"]
 
 T = TypeVar("T")
 _CHANNELS = dict.fromkeys(("slack", "msteams", "discord", "webhook"), "url") | {"pagerduty": "routing_key"}
-_BUCKET = re.compile(
-    r"(s3:/|(?P<endpoint>https?://[^/@\s]+))/(?P<bucket>[^/@\s]{3,})(/(?P<prefix>[^?\s]*?))?/?( +(?P<region>\S+))?"
-)
 
 
 def ask_name() -> str:
@@ -43,9 +37,16 @@ def ask_optional(answers: Answers) -> None:
     answers.gpus = answers.gpus or _ask("Nodes with NVIDIA's GPUs: names or addresses", partial(_nodes, answers)) or []
     answers.ml = answers.ml or _ask("Domain for MLflow, S3 and the registry", _domain)
     answers.receiver = _ask(f"Send alerts to ({', '.join(_CHANNELS)})", _receiver)
-    answers.backup_s3 = _ask("Copy backups to (https://HOST/BUCKET, or s3://BUCKET REGION)", _bucket)
+    answers.backup_to = answers.backup_to or ask_destination()
     if answers.ml and not answers.store_size:
         answers.store_size = _ask(f"Size of the object store for data sets and results [{Ml().volume}]", parse_size)
+
+
+def ask_destination() -> dict[str, Any] | None:
+    _say("Without a destination for backups, results and volumes are lost with their disk. It can be")
+    for form, meaning in FORMS.items():
+        _say(f"  {form:<28}{meaning}")
+    return _ask("Copy backups to (Enter: nowhere)", parse_destination)
 
 
 def parse_size(said: str) -> str:
@@ -61,8 +62,6 @@ def _ask(question: str, parse: Callable[[str], T]) -> T | None:
     while said := typer.prompt(question, default="", show_default=False).strip():
         try:
             return parse(said)
-        except ValidationError as error:
-            _say(f"  the {error.errors()[0]['loc'][0]} is not valid")
         except ValueError as error:
             _say(f"  {error}")
     return None
@@ -108,15 +107,3 @@ def _receiver(said: str) -> dict[str, Any]:
     variable = f"{channel}_{key}".upper()
     _say(f"  set {variable} in the environment before `up`")
     return {"name": "team", channel: {key: {"env": variable}}}
-
-
-def _bucket(said: str) -> dict[str, Any]:
-    if not (found := _BUCKET.fullmatch(said)):
-        raise ValueError("write a bucket's URL, without a login, and with a name of at least 3 characters")
-    parts = found.groupdict() | {"prefix": found["prefix"] and f"{found['prefix']}/"}
-    s3 = {key: value for key, value in parts.items() if value} | S3_KEYS
-    S3Destination.model_validate(s3)
-    _say(f"  set {' and '.join(one['env'] for one in S3_KEYS.values())} in the environment before `up`")
-    if not find_spec("boto3"):
-        _say("  copies to S3 need boto3: install mlops-infra with its extra, as in `pipx install --force '.[s3]'`")
-    return s3

@@ -487,7 +487,7 @@ def test_an_inventory_becomes_a_valid_cluster(
     always = {"versions:", f'  kubernetes: "{releases().newest_platform}"', "ingress:", "  controller: traefik"}
     always |= {"logging:", "  store: victorialogs", "security:", "  encrypt_secrets: true"}
     always |= {"network:", "  backend: vxlan-direct", "containerd:", "  max_open_files: 1048576"}
-    always |= {"kubelet:", "  config:", "    imageGCHighThresholdPercent: 70", "    imageGCLowThresholdPercent: 60"}
+    always |= {"kubelet:", "  config:"}
     always |= {"    systemReserved: {cpu: 100m, memory: 256Mi}", "    kubeReserved: {cpu: 100m, memory: 512Mi}"}
     always |= {"    evictionHard:", "      memory.available: 500Mi", "      nodefs.available: 10%"}
     always |= {"      nodefs.inodesFree: 5%", "      imagefs.available: 15%", "      imagefs.inodesFree: 5%"}
@@ -500,7 +500,7 @@ def test_an_inventory_becomes_a_valid_cluster(
     if "  lb:" in expected:
         expected += [*["lb:"] * ("lb:" not in expected), "  ingress: {proxy_protocol: true}"]
     expected += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
-    assert written == [*expected, "backup:", "  schedule: {enabled: true}", "  volumes: {enabled: true}"]
+    assert written == [*expected, "backup:", "  schedule: {enabled: true}"]
     said = capsys.readouterr().err
     assert [note for note in case.notes if said.count(note) != 1] == []
     assert said.count(str(inventory.parent)) == len(case.notes)

@@ -133,7 +133,7 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
     os.write(keyboard, b"My Cluster\ndemo\n\n10.0.0.999\nA_b=10.0.0.2\n")
     os.write(keyboard, b"balancer=10.0.0.2\n\n10.0.0.3, 10.0.0.4 m3=10.0.0.5\n10.0.0.6\n")
     os.write(keyboard, b"worker-9\nworker-1\nhttps://ml\nml.example.org\nhttps://hooks.test/hush\nSlack\n")
-    os.write(keyboard, b"/backups\nhttps://me:hush@s3.test/all\ns3://\nhttps://s3.test:9000/all/site eu-1\n")
+    os.write(keyboard, b"backups\nhttps://me:hush@s3.test/all\ns3://\nhttps://s3.test:9000/all/site eu-1\n")
     os.write(keyboard, b"500\n500Gi\n")
     assert run(["init"]) == 0
     said = "".join(capsys.readouterr())

@@ -67,7 +67,8 @@ class Answers:
     store_size: str | None = None
     """The size of the object store."""
     receiver: dict[str, Any] | None = None
-    backup_s3: dict[str, Any] | None = None
+    backup_to: dict[str, Any] | None = None
+    """An entry of `backup.copies`."""
     parts: list[Part] = field(default_factory=list)
 
     @property

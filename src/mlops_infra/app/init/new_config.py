@@ -23,11 +23,10 @@ from mlops_infra.model.sections.network import Network
 from mlops_infra.model.sections.pool_ranges import completed, written
 from mlops_infra.model.sections.ranges import IP
 
-__all__ = ["S3_KEYS", "compose", "refuse_existing", "write_cluster_file"]
+__all__ = ["compose", "refuse_existing", "write_cluster_file"]
 
 SCHEMA = ".mlops-infra/cluster.schema.json"
 """Stored next to cluster.yaml, so that editors work offline."""
-S3_KEYS = {"access_key": {"env": "S3_KEY"}, "secret_key": {"env": "S3_SECRET"}}
 _KUBELET = """\
 kubelet:
   # A node that is short of memory or disk space evicts Jobs and applications, and not the platform's own pods.
@@ -36,16 +35,14 @@ kubelet:
     # Pods cannot take this from the operating system, the kubelet and containerd.
     systemReserved: {cpu: 100m, memory: 256Mi}
     kubeReserved: {cpu: 100m, memory: 512Mi}
-    # With the default of 100Mi, a node without memory can stall instead of evicting a pod. The rest are defaults.
+    # With the default of 100Mi, a node without memory can stall instead of evicting a pod. The rest are defaults,
+    # and `up` takes the two shares of disk space from at most 400 GiB.
     evictionHard:
       memory.available: 500Mi
       nodefs.available: 10%
       nodefs.inodesFree: 5%
       imagefs.available: 15%
       imagefs.inodesFree: 5%
-    # Unused images are removed early enough to leave space for volumes and the object store.
-    imageGCHighThresholdPercent: 70
-    imageGCLowThresholdPercent: 60
 """
 
 
@@ -128,13 +125,7 @@ def compose(answers: Answers) -> str:
     lines += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
     no_receiver = "  # receivers: [{name: team, slack: {url: {env: SLACK_URL}}}]   # without one, no alert is sent"
     lines += [f"  receivers: [{_flow(a.receiver)}]" if a.receiver else no_receiver, ""]
-    lines += [
-        "# Each night etcd is backed up. So are all volumes but those of metrics and logs, once `copies` has a",
-        "# destination.",
-    ]
-    lines += ["backup:", "  schedule: {enabled: true}", "  volumes: {enabled: true}"]
-    copy = {"name": "vault", "s3": a.backup_s3 or {"bucket": "backups", **S3_KEYS}}
-    lines += [f"  {'' if a.backup_s3 else '# '}copies: [{_flow(copy)}]", ""]
+    lines += [*_backup_lines(a), ""]
     lines += ["# Your own Helm charts and manifests.", "# addons: [{name: team, manifests: manifests/}]", ""]
     lines += [
         "# The logs of all pods and hosts in one place, for `mlops-infra logs --search`. `none`: only on the hosts."
@@ -187,6 +178,18 @@ def _ml_lines(a: Answers) -> list[str]:
         f"{prefix}ml: {_flow(settings)}",
         f"{prefix}workbench: {{enabled: true}}   # mlops run, notebook and serve",
     ]
+
+
+def _backup_lines(a: Answers) -> list[str]:
+    saved = "etcd and the ML database" if a.ml else "etcd"
+    lines = [f"# Each night the masters back up {saved}."]
+    if a.backup_to:
+        lines.append("# All volumes but those of metrics and logs go to the destination in `copies`, and so does etcd.")
+        settings = ["volumes: {enabled: true}", f"copies: [{_flow(a.backup_to)}]"]
+    else:
+        lines.append("# Volumes are in no backup yet. They need both lines below, with `s3`, `ssh` or `folder`.")
+        settings = ["# volumes: {enabled: true}", "# copies: [{name: vault, folder: {path: /mnt/nas/backups}}]"]
+    return [*lines, "backup:", "  schedule: {enabled: true}", *(f"  {line}" for line in settings)]
 
 
 def _kubelet_lines(a: Answers, kubernetes: str) -> list[str]:
