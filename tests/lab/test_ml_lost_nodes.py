@@ -12,7 +12,13 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(3600),
-    pytest.mark.covers("pod/jobs/objects.py", "pod/saving/peers.py", "pod/saving/resume.py", "pod/saving/set_aside.py"),
+    pytest.mark.covers(
+        "pod/jobs/objects.py",
+        "pod/saving/rescue.py",
+        "pod/saving/peers.py",
+        "pod/saving/resume.py",
+        "pod/saving/set_aside.py",
+    ),
     pytest.mark.independent,
 ]
 
@@ -53,6 +59,33 @@ def test_half_a_checkpoint_on_a_dead_node_replaces_nothing(lab, ada):
     finally:
         lab("lab", "heal")
     wait_until_healthy(lab)
+
+
+def test_the_files_of_a_node_that_returns_late_can_be_pulled_and_are_not_resumed(lab, ada):
+    first = "echo 1 >outputs/saved; exec 3>~/notes.bin; echo two days of work >&3; sleep 25; echo ready; sleep 900"
+    id_ = started(ada, "sh", "-c", f"if [ -e outputs/saved ]; then echo 2 >outputs/saved; else {first}; fi")
+    (node,) = ada.nodes_of(f"mlops/id={id_}")
+    try:
+        lab("lab", "fail", "cable", node)
+        lab("lab", "fail", "power", node)
+        ada("logs", "-f", id_)
+    finally:
+        lab("lab", "heal")
+    wait_until_healthy(lab)
+
+    def late_names():
+        return [one["name"] for one in ada.json("pull", id_, "--list")["snapshots"] if one["is_late"]]
+
+    wait_for(late_names, 180, 5)
+    (name,) = late_names()
+    assert f"--snapshot {name}" in ada("pull", id_).stderr
+    assert (ada.folder / f"outputs/{id_}/saved").read_text() == "2\n"
+    ada("pull", id_, "--snapshot", name)
+    assert (ada.folder / f"outputs/{id_}-{name}/home-files/notes.bin.partial").read_text() == "two days of work\n"
+    assert "cannot be resumed" in ada("run", "--resume", id_, "--snapshot", name, rc=1).stderr
+    ada.until_state(id_, "finished")
+    ada("rm", id_, "--yes")
+    assert "removed its files" in ada("pull", id_, "--snapshot", name, rc=1).stderr
 
 
 def test_one_sharded_checkpoint_survives_an_eviction_and_a_power_cut(lab, ada):

@@ -48,6 +48,46 @@ def test_all_is_kept_or_named(ada):
     assert "kept 3 files" in said.stderr and pulled(ada, run["id"]) == ["b", "runs/a", "runs/c"]
 
 
+def test_the_home_folder_is_saved_without_its_secrets_and_is_not_served(ada):
+    ada.write(".env", "MODEL=resnet50-v2\nAPI_KEY=key-of-the-file\n")
+    ada.write(
+        "train.sh",
+        """
+        mkdir -p ~/ray_results ~/.tokens
+        echo $MODEL >>~/ray_results/model.pt
+        head -c 70000000 /dev/urandom >~/ray_results/large
+        echo private >~/.tokens/hub
+        echo $TOKEN >~/token
+        echo $API_KEY >~/key
+        echo $AWS_SECRET_ACCESS_KEY >~/s3
+        ls -d ~/ray_results/* >outputs/listing
+        """,
+    )
+    run = ada.json("run", "--secret=TOKEN", "--env-file=.env", "sh", "train.sh")["id"]
+    assert pulled(ada, run) == ["home-files/ray_results/large", "home-files/ray_results/model.pt", "listing"]
+    assert "~/token (it has the value of TOKEN)" in ada("pull", run).stderr
+    resumed = ada("run", "--resume", run, "--env-file=.env", "--", "cat ~/ray_results/model.pt; ls -a ~").stdout
+    assert "resnet50-v2" in resumed and "token" not in resumed
+    words = ("--name=shop", "--port=8000", "--replicas=1", "--resume", run, "--", "python", "-m", "http.server", "-d..")
+    ada("serve", *words)
+    try:
+        assert ada.call("shop", "/code/outputs/listing")[0] == 200
+        assert ada.call("shop", "/ray_results/model.pt")[0] == 404
+    finally:
+        ada("stop", "shop", "--yes")
+
+
+def test_an_unreadable_result_stays_until_it_is_given_up_without_mlflow(lab, ada):
+    id_ = ada.json("run", "-d", "--", "echo 1 >outputs/open; echo 2 >outputs/closed; chmod 0 outputs/closed")["id"]
+    wait_for(lambda: "'outputs/closed' is unreadable" in ada.listed(id_)["reason"], 120, 2)
+    assert pulled(ada, id_, rc=1) == ["open"] and lab.on(NODE, f"find {RUN_FOLDERS} -name closed")
+    with without_mlflow(lab):
+        ada("rm", id_, "--unsaved", "--yes")
+        wait_for(lambda: not lab.on(NODE, f"find {RUN_FOLDERS} -name closed"), 90, 2)
+        assert id_ not in ada("ps").stdout
+    assert "given them up" in ada.listed(id_)["reason"]
+
+
 def test_a_run_is_continued_after_its_time_feeds_the_next_and_is_served(ada):
     ada.write("train.sh", "mkdir -p models; echo step >>models/steps; [ $(wc -l <models/steps) = 2 ] || sleep 600")
     first = ada.json("run", "--time", "20s", "sh", "train.sh", rc=124)
