@@ -1,4 +1,4 @@
-"""Release 0.4 builds a platform, and starts a training, a schedule and an endpoint. Today's code carries them on.
+"""An earlier release builds a platform with a training, a schedule and an endpoint. Today's code carries them on.
 
 Each test uses the platform as the last one left it.
 """
@@ -27,12 +27,12 @@ pytestmark = [
     ),
 ]
 
-RELEASE = "3498d24c"
+RELEASES = {"0.5.0": "2ac697d4", "0.4.0": "3498d24c"}
 SETTINGS = {
     "hosts": {"masters": [{**HOSTS["masters"][0], "taints": []}], "workers": None},
     "ml": {"registry": False},
     "workbench": {"enabled": True},
-    # That release lacks `compact`. These two leave room on two cores for the runs, and for the pods that `up` replaces.
+    # Release 0.4 lacks `compact`. These two leave room on two cores for the runs, and for the pods that `up` replaces.
     "ingress": {"replicas": 1},
     "metrics": {"enabled": False},
 }
@@ -52,19 +52,24 @@ class Work:
     key: str
 
 
+@pytest.fixture(scope="module", params=RELEASES)
+def version(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def earlier(tmp_path_factory, can_have_a_lab):
+def earlier(version, tmp_path_factory, can_have_a_lab):
     directory = tmp_path_factory.mktemp("carried")
-    release = partial(earlier_release, RELEASE, directory=directory / "source")
+    release = partial(earlier_release, RELEASES[version], directory=directory / "source")
     with ml_platform(directory, release, mirrored=(), **SETTINGS) as lab:
         yield lab
 
 
 @pytest.fixture(scope="module")
-def work(earlier):
+def work(version, earlier):
     old = Member.logged_in(earlier, "ada")
-    assert old("--version").stdout == "mlops 0.4.0\n"
-    old.write("version", "of 0.4")
+    assert old("--version").stdout == f"mlops {version}\n"
+    old.write("version", "the first version")
     old("run", "--every=* * * * *", "--name=nightly", *SHELL, 'echo "it is $(cat version)"')
     training = started(old, *SHELL, TRAINING)
     old("serve", *ONE_REPLICA, "--port=8000", "--canary=1s", "--", "python", "-m", "http.server")
@@ -103,7 +108,7 @@ def test_all_three_are_listed_and_the_endpoint_takes_its_key(ada, work, end_of_u
     assert [(one["name"], one["is_outdated"]) for one in listed["schedules"]] == [("nightly", True)]
     assert [(one["name"], one["is_outdated"]) for one in listed["endpoints"]] == [("shop", True)]
     assert ada("key", "shop").stdout.strip() == work.key
-    assert ada.call("shop", "/version", key=work.key) == (200, "of 0.4")
+    assert ada.call("shop", "/version", key=work.key) == (200, "the first version")
     assert ada.call("shop", "/version", key="wrong")[0] == 401
 
 
@@ -117,18 +122,25 @@ def test_the_training_finishes_in_its_pod_and_its_results_can_be_pulled_and_resu
     assert "before\nafter\n" in resumed.stdout
 
 
+def test_the_earlier_mlops_still_runs_and_pulls_what_todays_has_saved(ada, work):
+    new = ada.json("run", *SHELL, "echo new >outputs/model; echo home >~/score")["id"]
+    assert "new\n" in work.member("run", "--resume", new, *SHELL, "cat outputs/model", timeout=180).stdout
+    files = work.member.json("pull", new)["files"]
+    assert sorted((ada.folder / file).read_text() for file in files) == ["home\n", "new\n"]
+
+
 def test_the_schedule_fires_again_and_can_be_paused(ada, end_of_up):
     fired = next_scheduled_run(ada, after=end_of_up)
     assert ada.json("schedule", "nightly", "--pause")["is_paused"]
     assert fired["state"] == "finished", fired
-    assert "it is of 0.4" in ada("logs", fired["id"]).stdout
+    assert "it is the first version" in ada("logs", fired["id"]).stdout
 
 
 def test_both_are_renewed_and_removed(ada, work):
     wait_for(lambda: not ada.json("schedule", "nightly")["present"], 120, 3)
     assert ada.json("renew", "--yes") == {"nightly": "renewed", "shop": "renewed"}
-    assert "it is of 0.4" in ada("schedule", "nightly", "--now", timeout=180).stdout
-    assert ada.call("shop", "/version", key=work.key) == (200, "of 0.4")
+    assert "it is the first version" in ada("schedule", "nightly", "--now", timeout=180).stdout
+    assert ada.call("shop", "/version", key=work.key) == (200, "the first version")
     assert ada.json("stop", "nightly", "shop", "--yes") == {"nightly": "removed", "shop": "removed"}
 
 

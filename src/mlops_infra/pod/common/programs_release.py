@@ -8,7 +8,7 @@ from typing import Any
 
 PROGRAMS = "mlops/programs"
 """The label of a pod with that release. Releases 0.3 and 0.4 did not write it."""
-RELEASE = "0.5.0"
+RELEASE = "0.6.0"
 """The release of these programs. Between two releases it is the coming one."""
 RENEWING = "mlops/renewing"
 """The annotation of a Deployment with the version whose renewal has begun, but was not seen to end."""
