@@ -65,7 +65,7 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             raise InfraError("There is no complete copy of the ML stores", remedy=remedy)
         if cluster.ml.has_object_store and (store := admin.state().store) != SEAWEEDFS:
             # The disks of a store that is down are unknown. That does not keep it from being replaced.
-            rooms = [one.room + one.used for one in space_of(store, admin.tool("space"))]
+            rooms = [one.room_in(cluster) + one.used for one in space_of(store, admin.tool("space"))]
             check_room(int(admin.tool("dump", "size", deadline=LONGEST)), cluster.ml, rooms)
         left_out = parse_left_out(admin.tool("left_out").split("\n"))
         saved = saved.strip()

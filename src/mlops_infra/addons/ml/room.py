@@ -11,7 +11,6 @@ from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.eviction import reserves_of
 from mlops_infra.model.sections.ml import Ml
-from mlops_infra.pod.common.reserves import Reserves, Threshold
 
 __all__ = ["Space", "check_room", "parse_space", "space_of"]
 
@@ -23,10 +22,6 @@ class Space:
     used: int
     free: int
     total: int
-
-    @property
-    def room(self) -> int:
-        return self.free - Reserves(self.total, Threshold()).uploads
 
     def room_in(self, cluster: Cluster) -> int:
         """The bytes that Garage would still take on this disk."""
