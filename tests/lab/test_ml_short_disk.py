@@ -52,12 +52,14 @@ def shop(lab, ada):
 
 
 def fill(lab, leave):
-    """Leaves this part of the disk free, also after the node keeper has emptied the caches."""
-    for _ in range(2):
+    """Leaves this part of the disk free, and returns when the caches have given nothing more for 15 s."""
+    grown = time.monotonic()
+    while time.monotonic() < grown + 15:
         free, size = map(int, lab.on(NODE, "df -B1 --output=avail,size /var/lib/kubelet | tail -n 1").split())
-        if (more := int(free - size * leave)) > 0:
+        if (more := int(free - size * leave)) > 32 * 2**20:
             lab.on(NODE, f"touch {FILLER}; fallocate -l $(($(stat -c %s {FILLER}) + {more})) {FILLER}")
-        time.sleep(5)
+            grown = time.monotonic()
+        time.sleep(2)
 
 
 def pods(lab, label):

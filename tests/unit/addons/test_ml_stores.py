@@ -259,7 +259,14 @@ def test_the_drill_and_the_status_name_what_the_backup_lacks():
         assert (done.ok, fields["complete"], fields["left_out"]) == (False, False, shape)
     state = MlState((), (), (), left_out)
     assert "mlflow/model: other objects" in view.state_text(state, Style(False))
-    assert view.state_shape(state) == {"services": [], "volumes": [], "jobs": [], "teams": [], "full_disks": [], "left_out": shape}
+    assert view.state_shape(state) == {
+        "services": [],
+        "volumes": [],
+        "jobs": [],
+        "teams": [],
+        "full_disks": [],
+        "left_out": shape,
+    }
     assert view.state_shape(MlState((), (), (), None))["left_out"] is None
 
 
