@@ -79,7 +79,7 @@ class Pusher:
 
 @pytest.fixture(scope="module")
 def pusher(logged_in):
-    return Pusher(logged_in("ada"))
+    return Pusher(logged_in)
 
 
 def test_a_waiting_run_keeps_its_image_and_again_names_one_that_is_gone(lab, pusher):

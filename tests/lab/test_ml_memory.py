@@ -24,24 +24,15 @@ def lab(one_node):
     return one_node
 
 
-@pytest.fixture(scope="module")
-def ada(logged_in):
-    return logged_in("ada")
-
-
 def test_all_gpus_and_a_run_without_any_work_at_once(lab, ada):
     ids = [ada.json("run", "-d", f"--gpus={gpus}", "--cpus=0.05", "sleep", "600")["id"] for gpus in (1, 1, 0)]
-    try:
-        for id_ in ids:
-            ada.until_state(id_, "running")
-        (pod,) = json.loads(lab.kubectl(f"get pods -A -l mlops/id={ids[0]} -o json"))["items"]
-        resources = pod["spec"]["containers"][1]["resources"]
-        (node,) = json.loads(lab.kubectl("get nodes -o json"))["items"]
-        share = quantity(resources["requests"]["memory"]) / quantity(node["status"]["allocatable"]["memory"])
-        assert 0.1 < share < 0.25 and "memory" not in resources["limits"]
-    finally:
-        for id_ in ids:
-            ada("stop", id_)
+    for id_ in ids:
+        ada.until_state(id_, "running")
+    (pod,) = json.loads(lab.kubectl(f"get pods -A -l mlops/id={ids[0]} -o json"))["items"]
+    resources = pod["spec"]["containers"][1]["resources"]
+    (node,) = json.loads(lab.kubectl("get nodes -o json"))["items"]
+    share = quantity(resources["requests"]["memory"]) / quantity(node["status"]["allocatable"]["memory"])
+    assert 0.1 < share < 0.25 and "memory" not in resources["limits"]
 
 
 def test_the_log_names_each_killed_process(ada):
