@@ -79,7 +79,11 @@ class Pusher:
 
 @pytest.fixture(scope="module")
 def pusher(logged_in):
-    return Pusher(logged_in)
+    pusher = Pusher(logged_in)
+    yield pusher
+    for tag in ("base", "1"):
+        pusher.request(f"manifests/{tag}", "-X DELETE")
+    pusher.collect()
 
 
 def test_a_waiting_run_keeps_its_image_and_again_names_one_that_is_gone(lab, pusher):
@@ -95,6 +99,19 @@ def test_a_waiting_run_keeps_its_image_and_again_names_one_that_is_gone(lab, pus
     wait_for(lambda: not pusher.is_kept(first), 90, 3)
     pusher.collect()
     assert f"is gone from its registry: {IMAGE}@{first}" in ada("run", "--again", waiting, rc=1).stderr
+
+
+def test_a_restarted_run_keeps_its_image_on_all_ranks(lab, pusher):
+    ada = pusher.member
+    pusher.push("first")
+    id_ = ada.json("run", "-d", "--nodes=2", "--cpus=0.05", f"--image={IMAGE}", "echo it is $WHICH; sleep 600")["id"]
+    try:
+        wait_for(lambda: ada("logs", id_).stdout.count("it is first") == 2, 90, 2)
+        pusher.push("second")
+        lab.kubectl(f"-n apps delete pods -l mlops/id={id_}")
+        wait_for(lambda: ada("logs", id_).stdout.count("it is first") == 4, 120, 2)
+    finally:
+        ada("stop", id_)
 
 
 def test_a_schedule_takes_the_newest_image_and_says_which(pusher):

@@ -48,3 +48,12 @@ def test_the_log_names_each_killed_process(ada):
     # Without `singleProcessOOMKill`, cgroup v2 ends the whole container with the first.
     assert done.returncode == 137 or (done.returncode == 0 and "has killed loader-2 (" in said)
     assert "has not noted which" not in said
+
+
+def test_without_the_nodes_service_a_kill_is_still_counted(lab, ada):
+    lab.on("master-1", "systemctl stop mlops-infra-memory-kills")
+    try:
+        done = ada("run", "--memory=64M", "--cpus=0.05", """python3 -c "b'x' * 2**28"; true""", rc=None)
+    finally:
+        lab.on("master-1", "systemctl start mlops-infra-memory-kills")
+    assert done.returncode == 137 or "has killed a process of this run" in done.stdout + done.stderr
