@@ -217,6 +217,7 @@ def test_the_keeper_watches_and_serves_metrics(objects, tmp_path, api, start):
     start(Container(objects, "keeper", tmp_path, {9100: port}))
     watched = {
         "/api/v1/namespaces/mlops-ml/pods",
+        "/apis/batch/v1/jobs",
         "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
         "/apis/postgresql.cnpg.io/v1/namespaces/mlops-ml/clusters/postgres",
     }

@@ -129,6 +129,8 @@ def submission_of_tree(
         recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
     for notice in notices_about_laptop(tree, recipe, env_files):
         say(notice)
+    if not is_release:
+        recipe = replace(recipe, tags=recipe.tags | env_files.tags())
     usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
     if outer:
         usual_experiment = around.experiment
