@@ -77,18 +77,34 @@ def test_the_nightly_dump_brings_the_database_back(lab, tmp_path):
     mlflow(lab, "runs/delete", run_id=earlier)
 
 
+def run_as_version(lab, version):
+    """Gives MLflow's image the tag of another version, because the mirror has only one. Returns that image."""
+    image = lab.kubectl(IMAGE)
+    other = f"{image.rpartition(':')[0]}:v{version}-full"
+    lab.on(MASTER, f"ctr -n k8s.io images tag --force {image} {other}")
+    lab.kubectl(f"-n mlops-ml set image deployment/mlflow mlflow={other}")
+    return other
+
+
+def test_a_restore_goes_back_to_the_mlflow_of_its_dump(lab):
+    image = lab.kubectl(IMAGE)
+    (dump,) = lab.json("ml", "dump")["dumps"]
+    run_as_version(lab, "3.99.0")
+    lab.json("ml", "restore", "--database", dump["name"], "--yes", timeout=1500)
+    replaced = lab.json("ml", "dumps")["dumps"][0]
+    assert (replaced["reason"], replaced["mlflow"], lab.kubectl(IMAGE)) == ("before-restore", "3.99.0", image)
+
+
 def test_a_new_mlflow_starts_only_after_a_dump(lab):
     image = lab.kubectl(IMAGE)
-    older = f"{image.rpartition(':')[0]}:v3.0.0-full"
-    lab.on(MASTER, f"ctr -n k8s.io images tag --force {image} {older}")
-    lab.kubectl(f"-n mlops-ml set image deployment/mlflow mlflow={older}")
+    older = run_as_version(lab, "3.0.0")
     # pg_dump may not read this table.
     as_superuser(lab, "CREATE TABLE closed ()")
     try:
         stopped = lab.run("--lab", "ml", "apply", "--yes")
         assert stopped.returncode and "MLflow was not changed" in stopped.stdout + stopped.stderr
         assert lab.kubectl(IMAGE) == older
-        assert "permission denied" in lab.run("--lab", "ml", "dumps").stdout
+        assert "permission denied" in lab.run("--lab", "doctor", "--only", "ml.dumps").stdout
     finally:
         as_superuser(lab, "DROP TABLE closed")
         lab.json("ml", "apply", "--yes", timeout=1500)

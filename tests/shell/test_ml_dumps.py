@@ -155,7 +155,7 @@ def test_old_dumps_go_but_empty_ones_push_out_none_with_runs(master):
     ("fault", "reason"),
     [
         ("touch /tmp/cut", "the dump is incomplete"),
-        (f"{LOGIN}; psql -U postgres -c 'CREATE TABLE closed ()'", "the dump is incomplete"),
+        (f"{LOGIN}; psql -U postgres -c 'CREATE TABLE closed ()'", "permission denied for table closed"),
         (f"echo nonsense >{DUMP_RECIPIENTS}", "age has not encrypted"),
         (f"mount -o remount,size=8m {DIRECTORY}; head -c 7M /dev/zero >{DIRECTORY}/.other", "would take the reserve"),
     ],
