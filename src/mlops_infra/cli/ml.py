@@ -141,7 +141,8 @@ def collect(ctx: typer.Context) -> int:
     """Free the space of deleted runs and unused code.
 
     Deletes permanently, in all workspaces: what was deleted in MLflow, the code that no run refers to, and the served
-    versions that no endpoint refers to. Code and versions stay for their first day. Shows the size, and asks.
+    versions that no endpoint refers to. Code and versions stay for their first day. What a registered model, an
+    endpoint or a schedule names is restored instead. Shows the size, and asks.
     Exit codes: 0 done, 1 the files of an experiment could not be read or deleted.
     """
     from mlops_infra.addons.ml.collect import Collect, Collected, Garbage

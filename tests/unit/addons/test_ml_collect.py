@@ -1,6 +1,7 @@
 """What `ml collect` takes for unused, in MLflow's pod and on the workstation."""
 
 import json
+import shlex
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -22,7 +23,7 @@ from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS
 from mlops_infra.pod.common.job import ID, SCHEDULE
-from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.pod.common.store_needs import Need, read_needs
 from mlops_infra.pod.serving.switching import STORED
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
 
@@ -108,10 +109,16 @@ def listed(label, annotations=None, **content):
 
 
 def platform_that(monkeypatch, *, answers, **lists):
-    """A platform with these lists by kind, and the commands that its pod of MLflow gets."""
+    """A platform with these lists by kind, and the commands that its pod of MLflow gets, each with its input."""
     commands = []
     monkeypatch.setattr(StoreAdmin, "kubectl", lambda _, *words: lists.get(words[1], '{"items": []}'))
-    monkeypatch.setattr(StoreAdmin, "tool", lambda _, *words, deadline: commands.append(words[4:]) or answers)
+
+    def run(_, script, _deadline):
+        sent, words = script.splitlines()[:2]
+        commands.append((*shlex.split(words)[6:], json.loads(shlex.split(sent)[2])))
+        return answers
+
+    monkeypatch.setattr(StoreAdmin, "run", run)
     record = SimpleNamespace(members=())
     return SimpleNamespace(cluster=cluster(), record=lambda: record, locked=nullcontext), commands
 
@@ -122,12 +129,15 @@ def test_the_pod_learns_every_archive_that_kubernetes_names(monkeypatch):
     jobs = listed(ID, spec={"template": {"metadata": {"annotations": {"mlops/run": release}}}})
     deleted = {kind: {"count": 0, "bytes": 0} for kind in ("runs", "models", "experiments", "code", "versions")}
     deleted["versions"] = {"count": 2, "bytes": 2048}
-    answer = "Run 1 has been deleted.\n" + json.dumps({"deleted": deleted, "problems": ["experiment 3: away"]})
+    items = ["12/versions/it's.tar.gz", "12/versions/old.tar.gz"]
+    report = {"deleted": deleted, "problems": ["experiment 3: away"], "restored": [], "items": items}
+    answer = "Run 1 has been deleted.\n" + json.dumps(report)
     platform, commands = platform_that(monkeypatch, deployments=deployments, jobs=jobs, answers=answer)
     planned = collect.Collect().plan(platform)
     done = collect.Collect().apply(platform, SimpleNamespace(note=str), planned)
     served = tuple(f"12/versions/{name}.tar.gz" for name in ("last", "next", "now"))
-    assert commands == [(command, *served, "a" * 32, "all-environments") for command in ("plan-sweep", "sweep")]
+    in_use = (*served, "a" * 32, "all-environments")
+    assert commands == [("plan-sweep", *in_use, []), ("sweep", *in_use, items)]
     assert garbage_text(planned, PLAIN).splitlines()[1:] == ["  2 served versions that no endpoint refers to (2.0 KiB)"]
     assert "Freed 2.0 KiB" in collected_text(done, PLAIN) and "experiment 3: away" in collected_text(done, PLAIN)
     shape = {"deleted": deleted, "freed_bytes": 2048, "problems": ["experiment 3: away"], "restored": []}
@@ -139,11 +149,38 @@ def test_the_pod_learns_the_runs_of_schedules_and_the_plan_names_those_that_come
     order = {"metadata": {"annotations": {"mlops/run": json.dumps({"artifacts": f"1/{run}/artifacts"})}}}
     schedules = listed(SCHEDULE, spec={"jobTemplate": {"spec": {"template": order}}})
     deleted = {kind: {"count": 0, "bytes": 0} for kind in ("runs", "models", "experiments", "code", "versions")}
-    answer = json.dumps({"deleted": deleted, "problems": [], "restored": [run]})
+    answer = json.dumps({"deleted": deleted, "problems": [], "restored": [run], "items": []})
     platform, commands = platform_that(monkeypatch, answers=answer, cronjobs=schedules)
     planned = collect.Collect().plan(platform)
-    assert commands == [("plan-sweep", run)] and collect.Collect().is_needed(planned)
+    assert commands == [("plan-sweep", run, [])] and collect.Collect().is_needed(planned)
     assert f"restored instead: {run}" in garbage_text(planned, PLAIN)
+
+
+def test_a_pod_that_would_not_keep_to_the_plan_is_refused(monkeypatch):
+    platform, _ = platform_that(monkeypatch, answers=json.dumps({"deleted": {}, "problems": [], "restored": []}))
+    with pytest.raises(InfraError, match="Nothing was deleted"):
+        collect.Collect().plan(platform)
+
+
+def test_schedules_and_both_versions_of_endpoints_need_what_their_commands_and_variables_name():
+    first, second, third = (letter * 32 for letter in "def")
+
+    def serving(**program):
+        return {"metadata": {}, "spec": {"containers": [{"name": "program", **program}]}}
+
+    order = {"artifacts": RUN, "command": ["score", f"runs:/{first}/outputs/model"]}
+    schedule = {"jobTemplate": {"spec": {"template": {"metadata": {"annotations": {"mlops/run": json.dumps(order)}}}}}}
+    previous = {PREVIOUS: json.dumps(serving(command=[f"runs:/{second}/model"]))}
+    present = serving(env=[{"name": "MODEL", "value": f"models:/m-{third}"}])
+    lists = {
+        "cronjobs": listed(SCHEDULE, spec=schedule),
+        "deployments": listed(ENDPOINT, previous, spec={"template": present}),
+    }
+    needs = read_needs(lambda query: json.loads(lists.get(query.kind, '{"items": []}'))["items"])
+    assert [(need.runs, need.named) for need in needs] == [
+        (("a" * 32, first), (first, f"{first}/outputs")),
+        ((), (second, f"{second}/model", third)),
+    ]
 
 
 @pytest.mark.parametrize("unread", ["deployments", "cronjobs", "jobs", "pods", "configmaps"])

@@ -54,8 +54,8 @@ class Store(MemoryS3):
         assert remove(self.workspace(*in_use), [run], paths, planned.version) == planned
         return planned
 
-    def collect(self, *in_use, short=()):
-        return collect_packs([self.workspace(*in_use)], short, NOW, nullcontext)
+    def collect(self, *in_use):
+        return collect_packs([self.workspace(*in_use)], NOW, nullcontext)
 
 
 def pack(run, data, rank=0):
@@ -163,7 +163,7 @@ def test_the_timer_spares_young_packs_and_runs_in_use(store):
 def test_nothing_goes_while_a_list_is_unreadable_and_rm_mends_that(store, name):
     store.objects |= {pack(FIRST, b"old"): b"old", f"{SECOND}/snapshots/{name}": b"damaged"}
     before = dict(store.objects)
-    for delete in (lambda: store.collect(short=[ROOT]), lambda: store.remove(FIRST)):
+    for delete in (store.collect, lambda: store.remove(FIRST)):
         with pytest.raises(FormatError, match=name):
             delete()
     store.failing = {f"{SECOND}/snapshots/{name}"}
@@ -175,9 +175,9 @@ def test_nothing_goes_while_a_list_is_unreadable_and_rm_mends_that(store, name):
     assert store.collect() == 3
 
 
-def test_earlier_snapshots_of_ended_runs_go_when_room_is_short(store):
-    assert store.collect() == store.collect(FIRST, short=[ROOT]) == 0
-    assert store.collect(short=[ROOT]) == len(b"early") and f"{FIRST}/snapshots/0-1.json.gz" not in store.objects
+def test_the_timer_leaves_earlier_snapshots(store):
+    before = dict(store.objects)
+    assert store.collect() == 0 and store.objects == before
 
 
 @pytest.mark.parametrize("path", ["model", "outputs/model"])

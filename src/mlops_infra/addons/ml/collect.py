@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+import shlex
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from mlops_infra.addons.ml.needs import all_needs
 from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
+from mlops_infra.addons.ml.tool import tool
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
@@ -26,12 +28,14 @@ class Amount:
 class Garbage:
     """`amounts`: by kind, what goes. `problems`: why experiments are left as they are.
 
-    `restored`: the deleted runs that come back instead, because schedules or unfinished runs need them.
+    `restored`: the deleted runs and models that come back instead, because something needs them.
+    `items`: the ids and the paths of what goes.
     """
 
     amounts: Mapping[str, Amount]
     problems: tuple[str, ...]
     restored: tuple[str, ...] = ()
+    items: tuple[str, ...] = ()
 
     @property
     def bytes(self) -> int:
@@ -66,18 +70,21 @@ class Collect(PlatformChange[Garbage, Collected]):
         admin = StoreAdmin(platform, "Not all of it was deleted", "Run `mlops-infra ml collect` again.")
         with platform.locked(list(platform.record().members)):
             person.note("· deleting")
-            return Collected(_ask(admin, "sweep"))
+            return Collected(_ask(admin, "sweep", planned.items))
 
 
-def _ask(admin: StoreAdmin, command: str) -> Garbage:
-    """Runs a command of programs/server/admin.py with the archives and the runs that are in use now."""
+def _ask(admin: StoreAdmin, command: str, shown: Sequence[str] = ()) -> Garbage:
+    """Runs a command of programs/server/admin.py with what is in use now. Its input has what the plan has shown."""
     needs = all_needs(admin)
-    runs = {run for need in needs for run in (*need.runs, *need.resumed)}
-    in_use = sorted(runs.union(needed_archives(needs)))
-    said = admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *in_use, deadline=LONGEST)
+    in_use = set(needed_archives(needs))
+    for need in needs:
+        in_use.update(need.runs, need.resumed, need.named, (path for path in need.files if "/code/" in path))
+    words = ("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *sorted(in_use))
+    script = f"printf %s {shlex.quote(json.dumps(shown))} | {{\n{tool(admin.platform.cluster, *words)}\n}}"
+    said = admin.run(script, LONGEST)
     try:
         report = json.loads(said.splitlines()[-1])
         amounts = {kind: Amount(**amount) for kind, amount in report["deleted"].items()}
-        return Garbage(amounts, tuple(report["problems"]), tuple(report.get("restored", ())))
+        return Garbage(amounts, tuple(report["problems"]), tuple(report["restored"]), tuple(report["items"]))
     except (ValueError, LookupError, TypeError):
-        raise admin.error(f"MLflow's pod has answered with no report: {said[-200:]!r}") from None
+        raise admin.error(f"MLflow's pod has answered with no report of this release: {said[-200:]!r}") from None

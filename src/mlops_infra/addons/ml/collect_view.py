@@ -53,5 +53,7 @@ def _lines(garbage: Garbage) -> list[str]:
             size = f" ({size_text(amount.bytes)})" if amount.bytes else ""
             lines.append(f"  {count_of(amount.count, noun)}{which}{size}")
     if garbage.restored:
-        lines.append(f"Deleted runs that are still needed are restored instead: {', '.join(garbage.restored)}")
+        lines.append(
+            f"Deleted runs and models that are still needed are restored instead: {', '.join(garbage.restored)}"
+        )
     return lines

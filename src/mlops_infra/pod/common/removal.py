@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import re
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from mlops_infra.pod.common.store_needs import Need, run_with_model
+from mlops_infra.pod.common.model_sources import runs_with_results_in
+from mlops_infra.pod.common.store_needs import Need
 from mlops_infra.pod.common.text import some_of, time_text
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.web import Json, RequestError
 
 REMOVE_ROUTE = "/api/2.0/mlops/remove"
 REMOVED = "mlops.removed"
@@ -58,13 +60,23 @@ def note_removal(tracking: Tracking, run: str, paths: Sequence[str], who: str) -
 
 def models_in_outputs(tracking: Tracking) -> dict[str, str]:
     """Returns by MLflow's id of a run a registered model that has no files but those in the run's `outputs`."""
+    versions = {f"models:/{one['name']}/{one['version']}": one for one in _model_versions(tracking)}
     found = {}
-    asked = {"filter": "source_path LIKE '%/outputs%'"}
+    for uri, version in versions.items():
+        source = version["source"]
+        if re.fullmatch(r"models:/.+/.+", source) and source not in versions:
+            # It is the copy of a version that is gone.
+            where = tracking.get("model-versions/get-download-uri", name=version["name"], version=version["version"])
+            source = where["artifact_uri"]
+        found.update(dict.fromkeys(runs_with_results_in(source), uri))
+    return found
+
+
+def _model_versions(tracking: Tracking) -> Iterator[Json]:
+    asked: dict[str, str] = {}
     while True:
         page = tracking.get("model-versions/search", **asked)
-        for version in page.get("model_versions", ()):
-            if run := run_with_model(version["source"]):
-                found[run] = f"models:/{version['name']}/{version['version']}"
+        yield from page.get("model_versions", ())
         if not page.get("next_page_token"):
-            return found
+            return
         asked["page_token"] = page["next_page_token"]

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from mlops_infra.pod.common.contract import NOTES_MAP, ORDER
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS, SERVES
 from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of, has_ended
+from mlops_infra.pod.common.model_sources import names_in, runs_with_results_in
 from mlops_infra.pod.common.notes import read_notes
 from mlops_infra.pod.common.web import Json
 
@@ -19,7 +20,6 @@ ALL_ENVIRONMENTS = "all-environments"
 """Among the paths of archives, it stands for all shared archives of packages."""
 UNFINISHED_PODS = "status.phase!=Succeeded,status.phase!=Failed"
 _ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
-_IN_OUTPUTS = re.compile(r"/([0-9a-f]{32})/(?:artifacts/)?outputs(?:/|$)")
 _RUN = re.compile(r"[0-9]+/([0-9a-f]{32})/artifacts")
 
 
@@ -74,6 +74,8 @@ class Need:
     lacks_room: bool = False
     served: Served | None = None
     """Only that of an endpoint's Deployment has it, and not those of its canary and its pods."""
+    named: tuple[str, ...] = ()
+    """The runs and the logged models that its command and its variables name, as `names_in` returns them."""
 
     @property
     def title(self) -> str:
@@ -98,12 +100,6 @@ def needed_archives(needs: Sequence[Need]) -> list[str]:
 def run_in(path: str) -> str:
     """Returns MLflow's id of the run among whose artifacts a path is, or nothing."""
     found = _RUN.search(path)
-    return found[1] if found else ""
-
-
-def run_with_model(source: str) -> str:
-    """Returns MLflow's id of the run whose `outputs` are the source of a registered model, or nothing."""
-    found = _IN_OUTPUTS.search(source)
     return found[1] if found else ""
 
 
@@ -132,7 +128,7 @@ def _needs_of(query: Query, item: Json) -> Iterator[Need]:
     if query.kind == "deployments":
         yield need_of_deployment(item)
     elif query.labels == ENDPOINT:
-        yield Need("endpoint", namespace, name, archives=_archives_in(item))
+        yield _with_named(Need("endpoint", namespace, name, archives=_archives_in(item)), _program_of(item))
     elif query.kind == "cronjobs":
         yield _need_of_pod("schedule", namespace, name, item["spec"]["jobTemplate"]["spec"]["template"])
     elif query.kind == "jobs" and exit_code_of(item) is None:
@@ -146,13 +142,15 @@ def need_of_deployment(deployment: Mapping[str, Any]) -> Need:
     need = Need(
         "endpoint", metadata["namespace"], metadata["labels"][ENDPOINT], archives=_archives_in(dict(deployment))
     )
+    template = deployment["spec"]["template"]
+    previous = json.loads(metadata.get("annotations", {}).get(PREVIOUS) or "{}")
+    need = _with_named(need, [_program_of(template), _program_of(previous)])
     if not metadata["name"].startswith("serve-"):
         return need
-    template = deployment["spec"]["template"]
     conditions = {one["type"]: one for one in deployment.get("status", {}).get("conditions", ())}
     served = Served(
         present=_archives_in(template),
-        previous=_archives_in(json.loads(metadata.get("annotations", {}).get(PREVIOUS) or "{}")),
+        previous=_archives_in(previous),
         serves=template["metadata"].get("annotations", {}).get(SERVES, ""),
         changed=conditions.get("Progressing", {}).get("lastUpdateTime", ""),
     )
@@ -167,9 +165,21 @@ def _need_of_pod(kind: str, namespace: str, name: str, pod: Json) -> Need:
     files = [f"{folder}/{RECIPE}" for folder in folders[:1]]
     files += (order.get("code", ""), (order.get("client") or {}).get("path", ""))
     resumed = tuple(map(run_in, folders[1:]))
-    return Need(
+    need = Need(
         kind, namespace, name, tuple(filter(None, runs)), tuple(filter(None, files)), _archives_in(order), resumed
     )
+    return _with_named(need, [order.get(key) for key in ("command", "env", "sweep", "model")])
+
+
+def _program_of(pod: Json) -> list[Json]:
+    return [container for container in pod.get("spec", {}).get("containers", ()) if container["name"] == "program"]
+
+
+def _with_named(need: Need, given: object) -> Need:
+    """Adds what a program may load from MLflow whenever it starts."""
+    text = json.dumps(given, ensure_ascii=False)
+    runs = dict.fromkeys((*need.runs, *sorted(runs_with_results_in(text))))
+    return replace(need, runs=tuple(runs), named=tuple(sorted(names_in(text))))
 
 
 def _archives_in(value: Json) -> tuple[str, ...]:

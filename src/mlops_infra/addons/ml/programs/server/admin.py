@@ -96,34 +96,27 @@ def smoke() -> None:
         request("DELETE", path)
 
 
-def gc_command() -> list[str]:
-    """Returns MLflow's command that removes deleted runs, models and experiments for good, and sets its variables."""
-    login = {"URI": "http://localhost:5000", "USERNAME": "admin", "PASSWORD": PASSWORD}
-    os.environ.update({f"MLFLOW_TRACKING_{name}": value for name, value in login.items()})
-    command = ["mlflow", "gc", "--backend-store-uri", os.environ["MLFLOW_BACKEND_STORE_URI"]]
-    if workspaces():
-        command.append("--all-workspaces")
-    return command
-
-
 def collect() -> None:
     """Removes what was deleted, and the code that no run refers to. Served versions and schedules all stay."""
     from mlops_infra.addons.ml.programs.server.collection import Collection
 
-    report = Collection(None).apply(gc_command())
+    report = Collection(None).apply()
     code = report.deleted["code"]
     sys.stdout.write(f"Deleted {code.count} objects of code that no run refers to, with {code.bytes} bytes.\n")
-    sys.stdout.writelines(f"Restored the run {run}, which a schedule may need.\n" for run in report.restored)
+    sys.stdout.writelines(f"Restored {name}, which may still be needed.\n" for name in report.restored)
     if report.problems:
         remedy = "If a list is damaged, delete the runs whose tag mlops.code names it. Then run this again."
         sys.exit("\n".join([*(f"Not collected: {problem}" for problem in report.problems), remedy]))
 
 
 def sweep(*in_use: str) -> None:
-    """Collects all but these archives and runs. Its last line is a report for `ml collect`."""
+    """Collects the plan's items, which are on standard input, unless they are in use. Its last line is a report."""
     from mlops_infra.addons.ml.programs.server.collection import Collection
 
-    sys.stdout.write(json.dumps(asdict(Collection(in_use).apply(gc_command()))) + "\n")
+    shown = sys.stdin.read()
+    if not shown:
+        sys.exit("This mlops-infra is older than the platform, and sends no plan. Upgrade it.")
+    sys.stdout.write(json.dumps(asdict(Collection(in_use).apply(set(json.loads(shown))))) + "\n")
 
 
 def plan_sweep(*in_use: str) -> None:

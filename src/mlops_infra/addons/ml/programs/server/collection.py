@@ -1,10 +1,9 @@
 """Deletes for good what was deleted in MLflow, and then the files of `mlops` that nothing refers to."""
 
 import os
-import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
@@ -13,29 +12,39 @@ import sqlalchemy
 from botocore.exceptions import BotoCoreError, ClientError
 
 from mlops_infra.addons.ml.programs.server.bucket import Object
-from mlops_infra.addons.ml.programs.server.freeing import FreeingBucket, limit_memory
+from mlops_infra.addons.ml.programs.server.freeing import FreeingBucket, limit_memory, registered_models
+from mlops_infra.addons.ml.programs.server.mlflow_gc import delete_for_good
+from mlops_infra.addons.ml.programs.server.protected import location_of
+from mlops_infra.addons.ml.programs.server.recycle_bin import KINDS, Record, going_records
 from mlops_infra.addons.ml.programs.server.shared_packs import lent_packs
 from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
-from mlops_infra.pod.common.store_needs import run_with_model
+from mlops_infra.pod.common.model_sources import names_in
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
 
-_IS_SPARED = "run_uuid = ANY(CAST(:spared AS text[]))"
-_HAS_SPARED = f"experiment_id IN (SELECT experiment_id FROM runs WHERE {_IS_SPARED})"  # noqa: S608
-_DELETED = {
-    "runs": f"SELECT artifact_uri FROM runs WHERE lifecycle_stage = 'deleted' AND NOT {_IS_SPARED}",  # noqa: S608
-    "models": "SELECT artifact_location FROM logged_models WHERE lifecycle_stage = 'deleted'",
-    "experiments": f"SELECT '' FROM experiments WHERE lifecycle_stage = 'deleted' AND NOT {_HAS_SPARED}",  # noqa: S608
-}
-_CODE = "SELECT value FROM tags JOIN runs USING (run_uuid) WHERE key = 'mlops.code' AND value LIKE :path"
-_OF_SCHEDULES = """
-    SELECT run_uuid FROM runs JOIN tags USING (run_uuid) JOIN experiments USING (experiment_id)
-    WHERE key = 'mlops.kind' AND value = 'schedule'
-    AND runs.lifecycle_stage = 'deleted' AND experiments.lifecycle_stage != 'deleted'
+_BIN = """
+    SELECT kind, id, workspace, CAST(experiment_id AS text), stage = 'deleted', COALESCE(place, ''), COALESCE(alias, '')
+    FROM experiments JOIN (
+        SELECT 'runs' AS kind, run_uuid AS id, experiment_id, lifecycle_stage AS stage, artifact_uri AS place,
+            '' AS alias FROM runs
+        UNION ALL SELECT 'models', model_id, experiment_id, lifecycle_stage, artifact_location,
+            source_run_id || '/' || name FROM logged_models
+        UNION ALL SELECT 'experiments', CAST(experiment_id AS text), experiment_id, lifecycle_stage, '', ''
+            FROM experiments
+    ) AS records USING (experiment_id)
+    WHERE 'deleted' IN (stage, lifecycle_stage)
 """
-_IN_BIN = "SELECT run_uuid FROM runs WHERE lifecycle_stage = 'deleted'"
+_CODE = """
+    SELECT value FROM tags
+    WHERE key = 'mlops.code' AND value LIKE :path AND NOT run_uuid = ANY(CAST(:going AS text[]))
+"""
+_PERHAPS_IN_USE = """
+    SELECT run_uuid FROM runs JOIN tags USING (run_uuid)
+    WHERE key = 'mlops.kind' AND (value = 'schedule' OR status IN ('SCHEDULED', 'RUNNING'))
+"""
 _RESTORE = (
-    f"UPDATE experiments SET lifecycle_stage = 'active' WHERE {_HAS_SPARED}",  # noqa: S608
-    f"UPDATE runs SET lifecycle_stage = 'active', deleted_time = NULL WHERE {_IS_SPARED}",  # noqa: S608
+    "UPDATE experiments SET lifecycle_stage = 'active' WHERE CAST(experiment_id AS text) = :experiment",
+    "UPDATE runs SET lifecycle_stage = 'active', deleted_time = NULL WHERE run_uuid = :id",
+    "UPDATE logged_models SET lifecycle_stage = 'active' WHERE model_id = :id",
 )
 
 
@@ -50,18 +59,20 @@ class Report:
     """A report says what goes, by kind, and why folders are left as they are."""
 
     deleted: dict[str, Amount] = field(
-        default_factory=lambda: {kind: Amount() for kind in (*_DELETED, "code", "versions")}
+        default_factory=lambda: {kind: Amount() for kind in (*KINDS, "code", "versions")}
     )
     problems: list[str] = field(default_factory=list)
     restored: list[str] = field(default_factory=list)
-    """The deleted runs that are still needed. `mlflow gc` can spare only active ones."""
+    """The deleted runs and models that are still needed. MLflow would not load them from its bin."""
+    items: list[str] = field(default_factory=list)
+    """The ids of the records and the paths of the objects that go."""
 
 
 class Collection:
     """One collection of garbage.
 
-    It keeps the archives and the runs that are `in_use`, by path and by id. If that is None, it keeps all archives and
-    the runs of all schedules.
+    It keeps what registered models name, and what is `in_use`: paths of archives and code, and results of `names_in`.
+    If that is None, it keeps all archives, and the runs that may be a schedule's or unfinished.
     """
 
     def __init__(self, in_use: Sequence[str] | None) -> None:
@@ -73,66 +84,78 @@ class Collection:
     def plan(self) -> Report:
         """Returns what `apply` would delete."""
         with _explained():
-            self._find_needed_runs()
-            self._count_deleted()
-            self._sweep(is_plan=True)
+            going, _ = self._sort_out_bin(None)
+            self._count(going)
+            self._sweep([record.id for record in going], None, is_plan=True)
         return self.report
 
-    def apply(self, gc: Sequence[str]) -> Report:
-        """Runs `gc`, which is MLflow's own command, and then deletes our files. Exits if that command fails."""
+    def apply(self, shown: Container[str] | None = None) -> Report:
+        """Deletes those `items` of a plan that still nothing needs, or without a plan all that nothing needs."""
         with _explained():
-            self._find_needed_runs()
+            going, needed = self._sort_out_bin(shown)
             with self.database.begin() as connection:
-                for statement in _RESTORE:
-                    connection.execute(sqlalchemy.text(statement), {"spared": self.report.restored})
+                for record in needed:
+                    for statement in _RESTORE:
+                        connection.execute(sqlalchemy.text(statement), record._asdict())
             # The server would look for shared packs once for each run, and keep those of a run that goes later.
-            self.bucket.delete(self._count_deleted())
-            if failure := subprocess.run(gc, check=False).returncode:
-                sys.exit(failure)
-            self._sweep(is_plan=False)
+            self.bucket.delete(self._count(going))
+            teams = self._values("SELECT name FROM workspaces WHERE name != 'default'")
+            delete_for_good(going, has_workspaces=bool(teams))
+            self._sweep([], shown, is_plan=False)
         return self.report
 
-    def _find_needed_runs(self) -> None:
-        needed = set(self._values(_OF_SCHEDULES) if self.in_use is None else self.in_use)
-        needed.update(map(run_with_model, self._values("SELECT source FROM model_versions")))
-        self.report.restored = sorted(needed.intersection(self._values(_IN_BIN)))
+    def _sort_out_bin(self, shown: Container[str] | None) -> tuple[list[Record], list[Record]]:
+        """Returns the records that go, and those that are needed."""
+        with self.database.connect() as connection:
+            records = [Record(*row) for row in connection.execute(sqlalchemy.text(_BIN))]
+        in_use = self._values(_PERHAPS_IN_USE) if self.in_use is None else self.in_use
+        names = set(in_use)
+        for model in registered_models():
+            names |= names_in(f"{model.source} {model.run}")
+        # With teams, MLflow lets only its administrator read the folder of an experiment that is gone.
+        experiments = {location_of(path).rest.partition("/")[0] for path in in_use}
+        needed = [record for record in records if record.is_among(names)]
+        self.report.restored = sorted(record.id for record in needed)
+        return going_records(records, names, experiments, shown), needed
 
-    def _count_deleted(self) -> list[str]:
-        """Returns the paths of the snapshots of deleted runs, without the packs that other runs share."""
+    def _count(self, going: Sequence[Record]) -> list[str]:
+        """Returns the paths of the snapshots of these records, without the packs that other runs share."""
         snapshots: list[str] = []
-        for kind, query in _DELETED.items():
-            places = [urlsplit(uri) for uri in self._values(query)]
+        for kind in KINDS:
+            places = [urlsplit(record.location) for record in going if record.kind == kind]
             folders = [place.path.strip("/") for place in places if place.scheme == "mlflow-artifacts"]
             sizes = {item.path: item.size for folder in folders for item in self.bucket.starting_with(f"{folder}/")}
-            going = sizes.keys() - lent_packs(self.bucket, sizes)
-            self.report.deleted[kind] = Amount(len(places), sum(sizes[path] for path in going))
-            snapshots += (path for path in going if f"/artifacts/{SNAPSHOTS}/" in path)
+            paths = sizes.keys() - lent_packs(self.bucket, sizes)
+            self.report.deleted[kind] = Amount(len(places), sum(sizes[path] for path in paths))
+            snapshots += (path for path in paths if f"/artifacts/{SNAPSHOTS}/" in path)
+        self.report.items += (record.id for record in going)
         return sorted(snapshots)
 
-    def _sweep(self, *, is_plan: bool) -> None:
-        def tags(experiment: str) -> list[str]:
-            # The plan is for the time after `mlflow gc`.
-            query = f"{_CODE} AND (lifecycle_stage != 'deleted' OR {_IS_SPARED})" if is_plan else _CODE
-            return self._values(query, path=f"%{experiment}/code/%")
+    def _sweep(self, going: list[str], shown: Container[str] | None, *, is_plan: bool) -> None:
+        """Finds the unused files as they are once the runs `going` are gone."""
+
+        def used_code(experiment: str) -> list[str]:
+            return [*self._values(_CODE, path=f"%{experiment}/code/%", going=going), *(self.in_use or ())]
 
         limit_memory()
         for folder in experiment_folders(self.bucket):
             try:
-                found: dict[str, list[Object]] = {"code": unused_code(self.bucket, folder, tags, time.time())}
+                found: dict[str, list[Object]] = {"code": unused_code(self.bucket, folder, used_code, time.time())}
                 if self.in_use is not None:
                     found["versions"] = unused_versions(self.bucket, folder, self.in_use, time.time())
-                for kind, objects in found.items():
+                for kind, unused in found.items():
+                    sizes = {item.path: item.size for item in unused if shown is None or item.path in shown}
                     if not is_plan:
-                        self.bucket.delete([item.path for item in objects])
-                    self.report.deleted[kind].count += len(objects)
-                    self.report.deleted[kind].bytes += sum(item.size for item in objects)
+                        self.bucket.delete(list(sizes))
+                    self.report.items += sizes
+                    self.report.deleted[kind].count += len(sizes)
+                    self.report.deleted[kind].bytes += sum(sizes.values())
             except (BotoCoreError, ClientError, OSError, FormatError) as error:
                 self.report.problems.append(f"experiment {folder}: {error}")
 
-    def _values(self, query: str, **parameters: str) -> list[str]:
+    def _values(self, query: str, **parameters: object) -> list[str]:
         with self.database.connect() as connection:
-            found = connection.scalars(sqlalchemy.text(query), {"spared": self.report.restored, **parameters})
-            return [value or "" for value in found]
+            return [value or "" for value in connection.scalars(sqlalchemy.text(query), parameters)]
 
 
 @contextmanager

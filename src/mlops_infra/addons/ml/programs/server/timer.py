@@ -29,10 +29,9 @@ def collect_if_due(needs: Sequence[Need], *, is_forced: bool) -> str:
     sizes = stored_sizes()
     try:
         roots = {team: f"workspaces/{team}/" for team in bucket.folders("workspaces/")} | {"default": ""}
-        short = {root for name, root in roots.items() if _is_short(name)}
-        short |= {roots.get(need.namespace, "") for need in needs if need.lacks_room}
+        is_short = any(need.lacks_room for need in needs) or any(map(_is_short, roots))
         last = sizes.fact(_LAST) or 0
-        if not is_forced and now - last < (_PAUSE_IF_SHORT if short else _PAUSE):
+        if not is_forced and now - last < (_PAUSE_IF_SHORT if is_short else _PAUSE):
             return f"The last collection was on {time_text(last)}."
         sizes.set_fact(_LAST, 0)
         # First, while the needs are only seconds old.
@@ -40,7 +39,7 @@ def collect_if_due(needs: Sequence[Need], *, is_forced: bool) -> str:
         bucket.delete([item.path for item in environments])
         in_use = {run for need in needs for run in need.runs}
         workspaces = [Workspace(bucket, root, in_use, now - _AGE_OF_NEEDS) for root in roots.values()]
-        freed = collect_packs(workspaces, short, now, locked) + sum(item.size for item in environments)
+        freed = collect_packs(workspaces, now, locked) + sum(item.size for item in environments)
         sizes.set_fact(_LAST, now)
     except (*FAILURES, UnknownError) as error:
         sys.exit(str(error))
