@@ -6,7 +6,8 @@ from mlops_infra.cli.main import run
 
 
 def init(folder, *words):
-    return run(["-c", str(folder / "cluster.yaml"), "init", "--user", "ops", "--master", "m1=192.0.2.11", *words])
+    user = () if "--user" in words else ("--user", "ops")
+    return run(["-c", str(folder / "cluster.yaml"), "init", *user, "--master", "m1=192.0.2.11", *words])
 
 
 def test_the_state_is_kept_out_of_git_although_the_file_needs_a_correction(tmp_path, capsys):
