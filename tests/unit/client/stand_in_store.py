@@ -19,7 +19,15 @@ from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError
 from mlops_infra.pod.saving.left_spools import LeftSpools
 from mlops_infra.pod.saving.peers import Peers
 from mlops_infra.pod.saving.results import Project, Results
-from mlops_infra.pod.saving.resume import begin_saving, choose, code_after, proposal, restore_run, take_over
+from mlops_infra.pod.saving.resume import (
+    begin_saving,
+    choose,
+    code_after,
+    keep_untaken,
+    proposal,
+    restore_run,
+    take_over,
+)
 from mlops_infra.pod.saving.retention import settle
 from mlops_infra.pod.saving.reuse import PROJECT, EarlierFolders
 from mlops_infra.pod.saving.save_loop import Saver
@@ -210,6 +218,7 @@ class Pod:
         ignored = settings.get("ignored", {})
         scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()), has_home=stays)
         sent = scanner.scan().versions
+        keep_untaken(history, rank, proposed["newest"])
         source = choose(store, commits, proposed["newest"], earlier)
         self.restored = restore_run(
             store, origin, source, earlier, self.top, take_local=EarlierFolders(self.spool).take

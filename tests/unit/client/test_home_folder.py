@@ -27,7 +27,9 @@ EXCLUDED = (
     "venv/pyvenv.cfg",
     "clone/.git/config",
     "clone/.env",
-    "clone/.aws/credentials",
+    "clone/.npmrc",
+    "clone/.hub_token",
+    "clone/.docker/config.json",
 )
 
 
@@ -129,6 +131,13 @@ def test_a_log_that_gets_a_secret_later_is_withheld_from_then_on(new_pod, store)
 
 def test_the_settings_of_an_env_file_withhold_nothing():
     values = {"MODEL": "meta-llama/Llama-3-8B", "TOKENIZER": "bert-base-cased", "DATA": "/data/imagenet"}
+    values |= {
+        "AUTHOR": "Ada Lovelace",
+        "KEYPOINT_MODEL": "hrnet-w32",
+        "MODEL_REVISION": "a1" * 20,
+        "PATCH": "16 by 16",
+    }
+    values |= {"ARCH": "AutoModelForSequenceClassification", "PATCH": "16 by 16"}
     secrets = {"DB_PASS": "correct horse", "DB": "postgres://ada:horse@db/a", "HUB": "a1" * 16, "API_KEY": "abcd-efgh"}
     tags = EnvFiles(secrets=values | secrets).tags()
     recipe = Recipe(command=[], secrets=[*values, *secrets, "TYPED"], tags=tags)

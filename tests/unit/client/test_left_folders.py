@@ -10,14 +10,14 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, FULL, StandInApi, contents, keep, late_files
+from stand_in_store import ARTIFACTS, AWAY, FULL, StandInApi, contents, fetchable_files, keep, late_files
 
 from mlops_infra.pod.common.contract import Earlier
 from mlops_infra.pod.common.notes import DISCARDED, QUOTA_IS_USED_UP, SHARE_IS_USED_UP, ask_to_discard, read_notes
 from mlops_infra.pod.saving import handover, left_folder
 from mlops_infra.pod.saving.left_spools import LeftSpools
 from mlops_infra.pod.saving.watch import Ending
-from mlops_infra.pod.snapshots.history import last_snapshots
+from mlops_infra.pod.snapshots.history import History, last_snapshots
 from mlops_infra.pod.snapshots.packs import remove
 
 MIB = 2**20
@@ -221,7 +221,7 @@ def test_a_damaged_pack_of_a_pod_without_a_folder_costs_only_its_own_file(new_po
     assert read_notes(keep(pod.node, store))[0].is_lost and new_pod().files() == {"outputs/small": "1"}
 
 
-def test_an_unreadable_file_stays_without_holding_up_a_restart(pod, new_pod, store, monkeypatch):
+def test_an_unreadable_file_stays_without_holding_up_a_restart(pod, new_pod, store, roomy_node, monkeypatch):
     def open_readable(path, open_any=left_folder.open_for_reading):
         if path.resolve().name == "closed":
             raise OSError(errno.EACCES, os.strerror(errno.EACCES))
@@ -235,6 +235,11 @@ def test_an_unreadable_file_stays_without_holding_up_a_restart(pod, new_pod, sto
     assert "'outputs/closed' is unreadable" in note.why and note.is_aside and not note.is_lost
     assert "outputs/closed" in pod.files() and new_pod().files() == {"outputs/open": "2"}
     assert status(store) == ["FAILED"]
+    roomy_node.free = 0
+    keep(pod.node, store, api)
+    assert pod.files() == {"outputs/closed": "1"}
+    monkeypatch.setattr(left_folder, "open_for_reading", open_readable.__defaults__[0])
+    assert not keep(pod.node, store, api) and new_pod().files() == {"outputs/closed": "1", "outputs/open": "2"}
 
 
 def test_a_power_cut_that_damages_packs_and_files_loses_only_those_files(pod, new_pod, store):
@@ -299,6 +304,40 @@ def test_late_files_wait_for_room_without_holding_up_a_restart(pod, new_pod, sto
     assert note.is_aside and note.lacks_room and pod.files()
     ask_to_discard(api, "pod-1")
     assert not keep(pod.node, store, api) and not pod.top.exists()
+
+
+def test_a_late_snapshot_does_not_miss_what_was_freed_and_went_to_the_restart(pod, new_pod, store, roomy_node):
+    pod.write({"outputs/saved": "1"})
+    pod.wait(20)
+    pod.write({"outputs/waiting": "2"})
+    pod.hand_over(Ending.INTERRUPTED)
+    roomy_node.free = 0
+    store.fail(FULL, "PUT")
+    keep(pod.node, store)
+    store.fail(None)
+    assert pod.files() == {"outputs/waiting": "2"} and new_pod(takes_over=True).files() == {"outputs/saved": "1"}
+    assert not keep(pod.node, store) and late_files(store) == [{"outputs/waiting": "2"}]
+    history = History(store, ARTIFACTS)
+    history.list_again()
+    assert [commit.saved[0].snapshot.lost for commit in history.late_commits().values()] == [{}]
+
+
+def test_the_shards_of_all_ranks_outlast_a_restart_without_one_of_them(new_pod, store):
+    first = [new_pod(rank=rank, size=2, born=1) for rank in range(2)]
+    for rank, pod in enumerate(first):
+        pod.write({f"outputs/last/shard-{rank}": f"first {rank}"})
+        pod.hand_over(Ending.OBEYED)
+    keep(first[0].node, store)
+    second = [new_pod(rank=rank, size=2, born=2, takes_over=True) for rank in range(2)]
+    for pod in second:
+        assert not pod.files()
+        pod.write({"outputs/result": "second"})
+    keep(first[1].node, store)
+    for pod in second:
+        pod.finish()
+    whole, untaken = (fetchable_files(store, commit) for commit in History(store, ARTIFACTS).commits())
+    assert whole == {"outputs/result": "second"} and untaken == {"outputs/last/shard-0": "first 0"}
+    assert late_files(store) == [{"outputs/last/shard-1": "first 1"}]
 
 
 def test_a_late_node_with_nothing_new_adds_no_snapshot(pod, new_pod, store):

@@ -31,8 +31,12 @@ _OF_ANOTHER_STORE = re.compile(r"AWS_(ACCESS_KEY_ID|ENDPOINT_URL\w*|BEARER_TOKEN
 _PLANNED_WITH = ("MLFLOW_EXPERIMENT_NAME", "PYTHONPATH")
 """These decide a run's experiment and its imports, so they have to be in its recipe."""
 _LOCAL_SERVER = re.compile(r"(//|@)(localhost|127\.0\.0\.1)\b")
-_NAME_OF_A_CREDENTIAL = re.compile(r"KEY|TOKEN(?!IZER)|SECRET|PASS|PWD?\b|CREDENTIAL|AUTH|COOKIE|\bPAT\b|_PAT\b", re.I)
-_VALUE_OF_A_CREDENTIAL = re.compile(r"://[^/\s]*@|[A-Za-z0-9]{20}|(?i:password|pwd|token|key|sig)=")
+_NAME_OF_A_CREDENTIAL = re.compile(
+    r"(?i)(KEY|TOKEN|SECRET|PASS(WORD|WD|PHRASE)?|PWD|CREDENTIAL|AUTH|COOKIE|(?<![A-Z])(PAT|PW))S?(?![A-Z])"
+)
+_LOGIN_IN_A_VALUE = re.compile(r"(?i)://[^/\s]*@|(password|pwd|token|key|sig)=")
+_RANDOM_VALUE = re.compile(r"(?i)(?=[a-z]*\d)[a-z\d]{20}")
+_NAME_OF_A_DIGEST = re.compile(r"(?i)REVISION|COMMIT|SHA|HASH|DIGEST")
 
 
 @dataclass(frozen=True)
@@ -53,11 +57,7 @@ class EnvFiles:
 
     def tags(self) -> dict[str, str]:
         """Returns the tag that names the ordinary settings, so that a result is not withheld for a model's name."""
-        settings = [
-            name
-            for name, value in sorted(self.secrets.items())
-            if not _NAME_OF_A_CREDENTIAL.search(name) and not _VALUE_OF_A_CREDENTIAL.search(value)
-        ]
+        settings = [name for name in sorted(self.secrets) if not _is_credential(name, self.secrets[name])]
         return {SETTINGS_TAG: ",".join(settings)} if settings else {}
 
     def secrets_for_repeating(self, names: list[str], say: Callable[[str], None]) -> Mapping[str, str]:
@@ -69,6 +69,12 @@ class EnvFiles:
 
 
 NO_ENV_FILES = EnvFiles()
+
+
+def _is_credential(name: str, value: str) -> bool:
+    if _NAME_OF_A_CREDENTIAL.search(name) or _LOGIN_IN_A_VALUE.search(value):
+        return True
+    return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)
 
 
 def read_env_files(options: Options, folder: Path, say: Callable[[str], None]) -> EnvFiles:

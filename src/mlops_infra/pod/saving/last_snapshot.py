@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from mlops_infra.pod.common.notes import NoRoomError
 from mlops_infra.pod.common.web import unavailable
+from mlops_infra.pod.saving.copying import GONE
 from mlops_infra.pod.saving.handover import Remains, forget_folder, write_remains, write_state
 from mlops_infra.pod.saving.results import Draft, Results
 from mlops_infra.pod.saving.reuse import offer
@@ -73,7 +74,7 @@ class LastSnapshot:
         return {path for path, copy in self.results.copier.copied.items() if copy.entry.pieces in contents}
 
     def store(self, *, gives_up: bool = False) -> dict[str, str]:
-        """Commits it, and returns by path why files are lost. Raises RequestError or OSError while any wait.
+        """Commits it, and returns by path why files are missing. Raises RequestError or OSError while any wait.
 
         If it `gives_up`, those that do not fit are lost instead. Raises TakenOverError.
         """
@@ -86,6 +87,10 @@ class LastSnapshot:
                 raise TakenOverError
             has_succeeded = self.remains.seen.ending is Ending.SUCCEEDED and not snapshot.lost
             results.uploader.conclude(has_succeeded=has_succeeded)
+        if results.copier.folder_stays and not gives_up and set(snapshot.lost.values()) - {GONE}:
+            # The node keeper tries again, and the files stay meanwhile.
+            write_state(results, self.remains.seen)
+            return snapshot.lost
         if results.copier.folder_stays:
             offer(results.spool, "own", {path: copy.entry for path, copy in results.copier.copied.items()})
             forget_folder(results.spool, snapshot.lost)

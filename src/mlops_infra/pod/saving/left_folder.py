@@ -78,6 +78,18 @@ class LeftFolder:
                 with suppress(OSError), self._pinned(file.parent) as folder:
                     (folder / file.name).unlink()
 
+    def forget_deleted_files(self, last: LastSnapshot) -> None:
+        """Takes the files that `delete_stored_files` has freed out of the notes. The run's next pod has got them."""
+        seen = last.remains.seen
+        for path in last.results.copier.copied:
+            try:
+                self.open(self._in_pod(path)).close()
+            except FileNotFoundError:
+                del seen.changed[path]
+            except OSError:
+                continue
+        write_remains(self._spool, last.remains)
+
     def clear(self, *, keeps_results: bool) -> None:
         """Deletes the pod's environment, /tmp and hidden files. A container that starts late still needs CONTROL."""
         for name in ("work", "tmp"):

@@ -72,14 +72,15 @@ class Notices:
             self._say(f"{some_of(sorted(path for path in reasons if reasons[path] == why))} cannot be saved: {why}")
 
     def name_withheld(self) -> None:
-        withheld = self._results.copier.withheld
-        new = self._new("withheld", withheld)
-        for why in sorted({withheld[path] for path in new}):
-            self._say(f"not kept, because {why}: {some_of(path for path in new if withheld[path] == why)}")
+        self._name_once(self._results.copier.withheld)
+
+    def _name_once(self, reasons: Mapping[str, str]) -> None:
+        new = self._new("left out", reasons)
+        for why in sorted({reasons[path] for path in new}):
+            self._say(f"not kept, because {why}: {some_of(path for path in new if reasons[path] == why)}")
 
     def _name_left_out(self, seen: Observation) -> None:
-        if ignored := self._new("ignored", seen.scan.left_out):
-            self._say(f"not kept, because .mlopsignore names it: {some_of(ignored)}")
+        self._name_once(seen.scan.left_out)
         project = self._results.project
         # A folder that is still growing is in no snapshot yet, but it is named at once.
         _, reasons = within_limit(

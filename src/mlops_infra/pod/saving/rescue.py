@@ -106,7 +106,8 @@ class Rescue:
         try:
             _check_origin(self._origin)
             self._save_files(gives_up=gives_up)
-            self._lost = read_lost(self.spool)
+            if not has_folder_to_save(self.spool):
+                self._lost = read_lost(self.spool)
             self._save_log()
             self._end_run()
         except RequestError as error:
@@ -140,7 +141,7 @@ class Rescue:
         if self._uploader.is_taken_over():
             raise TakenOverError
         if has_folder_to_save(self.spool) and self._last:
-            self._last.store(gives_up=gives_up)
+            self._lost = self._last.store(gives_up=gives_up)
         else:
             self._store_list()
 
@@ -153,9 +154,12 @@ class Rescue:
         if has_nothing_new:
             forget_folder(self.spool, {})
             return
-        artifacts = f"{origin.artifacts}/{SNAPSHOTS}/{late_name(origin.rank, origin.generation)}"
+        name = late_name(origin.rank, origin.generation)
+        # Once the late snapshot exists, a file may have been freed because it is in there.
+        if self._last and name not in self._uploader.history.names:
+            self._folder.forget_deleted_files(self._last)
         # Only in memory: after a restart the keeper finds again that the pod was superseded.
-        self.spool.origin = replace(origin, artifacts=artifacts, nodes=1)
+        self.spool.origin = replace(origin, artifacts=f"{origin.artifacts}/{SNAPSHOTS}/{name}", nodes=1)
         self._uploader = self._new_uploader()
         if self._last:
             self._last = self._folder.last_snapshot(self._uploader)

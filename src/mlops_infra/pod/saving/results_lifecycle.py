@@ -44,6 +44,7 @@ from mlops_infra.pod.saving.resume import (
     begin_saving,
     choose,
     code_after,
+    keep_untaken,
     proposal,
     restore_run,
     take_over,
@@ -156,6 +157,7 @@ class Keeping:
         attempt = max(each["attempt"] for each in proposals)
         self._spool.set_origin(replace(origin, generation=generation_of(attempt, 0)))
         newest = min(each["newest"] for each in proposals)
+        waiting.when_possible(lambda: keep_untaken(history, origin.rank, newest))
         source = waiting.when_possible(lambda: choose(tracking, commits, newest, earlier))
         folders = EarlierFolders(self._spool)
         self._told = time.monotonic()

@@ -16,7 +16,15 @@ from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
 from mlops_infra.pod.saving.set_aside import COMPLETE, Restart, partial_roots, restarts
-from mlops_infra.pod.snapshots.generations import attempt_of, generations, last_start, started_mark
+from mlops_infra.pod.snapshots.generations import (
+    LAST_ROUND,
+    attempt_of,
+    generations,
+    kept_mark,
+    last_start,
+    round_of,
+    started_mark,
+)
 from mlops_infra.pod.snapshots.history import Commit, History, Saved, last_snapshots
 from mlops_infra.pod.snapshots.packs import PackError, Progress, TakeLocal
 from mlops_infra.pod.snapshots.restore import fetch_plain_files, restore
@@ -56,6 +64,16 @@ def proposal(commits: list[Commit], names: Collection[str], origin: Origin) -> d
         "attempt": max([attempt_of(origin.generation), *earlier]),
         "newest": next((commit.generation for commit in commits if commit.is_whole), 0),
     }
+
+
+def keep_untaken(history: History, rank: int, newest: int) -> None:
+    """Marks this rank's last lists that are newer than the snapshot which the restart takes.
+
+    They lack the parts of a lost node, which may still return. No other list has their files.
+    """
+    for generation in generations(history.names).get(rank, ()):
+        if generation > newest and round_of(generation) == LAST_ROUND:
+            history.tracking.upload(f"{history.folder}/{kept_mark(rank, generation)}", b"")
 
 
 def choose(tracking: Tracking, commits: list[Commit], newest: int, earlier: Earlier | None) -> Restart:

@@ -16,6 +16,7 @@ from mlops_infra.pod.snapshots.spool import pinned_inside
 MOST_ENTRIES = 200_000
 """A folder outside `outputs/` with more entries is listed only at the end. Watching it would take a core."""
 IGNORED = ".mlopsignore names it"
+_HIDDEN = "it is a hidden folder"
 _CACHES = frozenset(
     ("__pycache__", ".ipynb_checkpoints", ".venv", ".git", ".cache", ".mypy_cache", ".pytest_cache", ".ruff_cache")
 ) | {".tox", ".nox", ".pixi", "node_modules", HOME}
@@ -131,7 +132,9 @@ class Scanner:
         is_exempt = is_inside(path, self.outputs) or is_inside(self.outputs, path)
         if is_folder and not is_exempt and child.name.startswith(_DOWNLOADS):
             return
-        if not is_exempt and self.ignored.matches(with_tilde(path), is_folder=is_folder):
+        if is_folder and child.name.startswith(".") and is_in_home(path):
+            found.left_out[path] = _HIDDEN
+        elif not is_exempt and self.ignored.matches(with_tilde(path), is_folder=is_folder):
             found.left_out[path] = IGNORED
         elif is_folder and path in self._crowded and not self._lists_all:
             found.crowded.add(path)

@@ -22,6 +22,7 @@ from mlops_infra.pod.snapshots.generations import (
     generation_of,
     generations,
     has_rounds,
+    kept_mark,
     last_start,
     list_name,
     succeeded_copies,
@@ -206,7 +207,7 @@ class Uploader:
         staying = {*own[-1:], *(copy.generation for one in kept for copy in one.saved if copy.rank == self._rank)}
         named = {*wanted, *self._uncertain}
         for generation in own:
-            if generation in staying:
+            if generation in staying or self._is_kept(self._rank, generation):
                 named.update(self.history.part(self._rank, generation).snapshot.packs)
             else:
                 self._tracking.delete(f"{self.history.folder}/{list_name(self._rank, generation)}")
@@ -232,6 +233,9 @@ class Uploader:
         """Whether the run was resumed while its node was down. Only the platform's timer knows which packs can go."""
         return LENT_MARK in self.history.names
 
+    def _is_kept(self, rank: int, generation: int) -> bool:
+        return kept_mark(rank, generation) in self.history.names
+
     def _mark_lenders(self) -> None:
         for folder in set(map(posixpath.dirname, self.borrowed.values())):
             try:
@@ -256,13 +260,16 @@ class Uploader:
         if not current or self.is_superseded():
             return
         for copy in current[0].saved:
+            named = set(copy.snapshot.packs)
             for generation in generations(self.history.names)[copy.rank]:
-                if generation < copy.generation:
+                if self._is_kept(copy.rank, generation):
+                    named.update(self.history.part(copy.rank, generation).snapshot.packs)
+                elif generation < copy.generation:
                     self._tracking.delete(f"{self.history.folder}/{list_name(copy.rank, generation)}")
             if self._is_lent:
                 continue
             stored = self._own_packs() if copy.rank == self._rank else self._tracking.entries(copy.packs_folder)
-            unnamed = stored.keys() - copy.snapshot.packs.keys()
+            unnamed = stored.keys() - named
             in_parallel(self._tracking.delete, [f"{copy.packs_folder}/{digest}" for digest in unnamed])
 
     def _size_of_other_copies(self) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from typing import BinaryIO, NamedTuple
 
@@ -13,9 +14,11 @@ from mlops_infra.pod.snapshots.packs import digest_of
 
 _SHORTEST = 8
 """A shorter value would be found in many files by chance."""
-_START = 3
+_LONGEST_START = 8
 _READ_AT_ONCE = 2**22
 _LONGEST_KEY_TEXT = 1024
+_HIDDEN_LOGIN = re.compile(r"/\.[^/]*(token|secret|key|cred|pass|auth|history|(rc|cfg)$)[^/]*$", re.IGNORECASE)
+"""Other hidden files below a visible folder are saved: a checkpoint of PyTorch has its `.metadata`."""
 
 
 class Fingerprint(NamedTuple):
@@ -44,13 +47,15 @@ def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Finger
     for name in sorted(names | {PASSWORD, SECRET_KEY, "JUPYTER_TOKEN"}):
         value = os.fsencode(variables.get(name, "").strip())
         if len(value) >= _SHORTEST:
-            found.append(Fingerprint(name, value[:_START].hex(), len(value), digest_of(value)))
+            # A longer start makes the search faster, and gives more of the value away.
+            start = value[: min(len(value) // 3, _LONGEST_START)]
+            found.append(Fingerprint(name, start.hex(), len(value), digest_of(value)))
     return found
 
 
 def why_withheld(path: str, file: BinaryIO, part: range, secrets: Sequence[Fingerprint]) -> str:
     """Searches a part of a file, with what a secret may have before it. Returns nothing if the file can be saved."""
-    if SECRET_NAME.search(path):
+    if SECRET_NAME.search(path) or _HIDDEN_LOGIN.search(path):
         return "it has the name of a file with secrets"
     overlap = max([_LONGEST_KEY_TEXT, *(secret.size for secret in secrets)])
     for position in part[::_READ_AT_ONCE]:

@@ -5,7 +5,8 @@
     done-RANK-GENERATION       an empty mark: this copy has succeeded, and its last list is its part from then on
     lent                       an empty mark: another run shares packs of this one
     started-RANK-ATTEMPT       an empty mark: a new pod of this rank no longer waits for the files of earlier ones
-    late-TIME[-RANK]/          the files of such an earlier pod, laid out like the artifacts of a run with one copy
+    kept-RANK-GENERATION       an empty mark: the restart has not taken this last list, so no pod deletes it
+    late-TIME[-RANK]/          the files that came too late for a restart, laid out like the artifacts of a run
 
 A generation is the number of the run's attempt, followed by eight digits for the round. Release 0.4 had no rounds and
 no marks. Its readers take the highest generation of each rank, and ignore the marks.
@@ -72,6 +73,10 @@ def done_mark(rank: int, generation: int) -> str:
 
 def started_mark(rank: int, attempt: int) -> str:
     return f"started-{rank}-{attempt}"
+
+
+def kept_mark(rank: int, generation: int) -> str:
+    return f"kept-{rank}-{generation}"
 
 
 def last_start(names: Iterable[str], rank: int) -> int:
