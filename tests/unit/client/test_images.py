@@ -13,6 +13,7 @@ from test_releases import DEPLOYMENT, SHOP, _gateways  # noqa: F401
 from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.runs import images
 from mlops_infra.pod import starter
+from mlops_infra.pod.common.short_disk import SHORT_DISK
 from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.jobs.images import LOOKS_UP
 from mlops_infra.pod.jobs.objects import manifest
@@ -96,15 +97,17 @@ def test_a_digest_is_taken_as_it_is(platform, client, registry):
     assert not registry.asked and "POST pods" not in platform.kubernetes.requests
 
 
-def test_an_image_that_only_a_node_has_runs_by_its_id(platform, client):
-    platform.kubernetes.pull = lambda _, policy: having(FIRST) if policy == "Never" else failing("not found")
-    assert start(platform, client, "imported:1") == (FIRST, "IfNotPresent")
+@pytest.mark.parametrize("copy", [FIRST, f"docker.io/library/import-2026-01-01@{FIRST}"])
+def test_an_image_that_only_a_node_has_runs_by_its_id(platform, client, copy):
+    platform.kubernetes.pull = lambda _, policy: having(copy) if policy == "Never" else failing("not found")
+    assert start(platform, client, "imported:1") == (copy, "IfNotPresent")
     assert "only the nodes that have this copy" in client.said[-1]
 
 
 @pytest.mark.parametrize("failure", ["connection refused", "not found"])
-def test_a_nodes_earlier_copy_does_not_stand_in_for_the_registry(platform, client, failure):
-    copy = f"registry.ml.test/train@{FIRST}"
+@pytest.mark.parametrize("repository", ["train", "promoted/from"])
+def test_a_nodes_earlier_copy_does_not_stand_in_for_the_registry(platform, client, failure, repository):
+    copy = f"registry.ml.test/{repository}@{FIRST}"
     platform.kubernetes.pull = lambda _, policy: having(copy) if policy == "Never" else failing(failure)
     with pytest.raises(InfraError, match=f"cannot be pulled: {failure}") as raised:
         start(platform, client, OWN)
@@ -115,6 +118,21 @@ def test_a_digest_that_only_one_node_remembers_is_not_pinned(platform, client):
     earlier = having(f"registry.ml.test/train@{FIRST}")
     platform.kubernetes.pull = lambda image, _: failing("not found") if "@" in image else earlier
     assert start(platform, client, OWN) == (OWN, "Always")
+    platform.kubernetes.pull = lambda image, _: failing("503 Service Unavailable") if "@" in image else earlier
+    with pytest.raises(InfraError, match="503"):
+        start(platform, client, OWN)
+
+
+def test_the_lookup_needs_room_on_a_disk_but_not_the_type_of_gpu(platform, client, monkeypatch):
+    kubernetes, specs = platform.kubernetes, []
+    kubernetes["nodes/worker"]["metadata"]["labels"] = {"nvidia.com/gpu.product": "H100", SHORT_DISK: "true"}
+    kubernetes.pull = lambda *_: {"state": {}}
+    kubernetes.before = lambda _, what: what.startswith("pods/image-") and specs.append(kubernetes[what]["spec"])
+    monkeypatch.setattr("mlops_infra.pod.jobs.images._LONGEST_WAIT_FOR_NODE", -1)
+    with pytest.raises(InfraError, match="the disk is full on worker"):
+        start(platform, client, "debian", gpus="h100")
+    preferred, required = (json.dumps(rules) for _, rules in sorted(specs[0]["affinity"]["nodeAffinity"].items()))
+    assert "H100" in preferred and "H100" not in required and SHORT_DISK in required
 
 
 def test_the_lookup_prefers_a_node_with_the_image_and_clears_up_after_earlier_ones(platform, client):

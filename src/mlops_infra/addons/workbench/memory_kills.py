@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.core import Resource
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.host.kubelet_flags import kubelet_root
 from mlops_infra.pod.common.contract import KILLS_VOLUME
 from mlops_infra.render import render
 from mlops_infra.resources import File, UnitState, daemon_reload, restart_unit
@@ -31,13 +32,13 @@ WantedBy=multi-user.target
 """
 
 
-def memory_kills_script(kubelet_root: str) -> str:
-    return render("workbench/memory-kills.sh.j2", pods=f"{kubelet_root}/pods", volume=KILLS_VOLUME)
+def memory_kills_script(root: str) -> str:
+    return render("workbench/memory-kills.sh.j2", pods=f"{root}/pods", volume=KILLS_VOLUME)
 
 
 def memory_kills_service(cluster: Cluster) -> tuple[Resource, ...]:
     restart = restart_unit(_UNIT)
-    script = memory_kills_script(str(cluster.kubelet.extra_args.get("root-dir", "/var/lib/kubelet")))
+    script = memory_kills_script(kubelet_root(cluster))
     return (
         File(_SCRIPT, script, mode=0o755, notifies=(restart,)),
         File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),

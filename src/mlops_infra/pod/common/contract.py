@@ -123,6 +123,8 @@ class Settings:
     """The registries for which the nodes ask a mirror. `_default` stands for all."""
     endpoint_priority: str = ""
     """The priority class with which a kubelet evicts endpoints after runs."""
+    saves_home: bool = False
+    """Whether the node keeper knows the files of a run's home folder."""
 
     def to_json(self) -> str:
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
@@ -346,6 +348,12 @@ class Gpus:
     affinity: dict[str, Any] = field(default_factory=dict)
     memory: str = ""
     """What a run's program requests with them, unless it has --memory."""
+
+    @property
+    def node_terms(self) -> list[dict[str, Any]]:
+        """The alternatives in `affinity`. There are none without a type."""
+        required = self.affinity.get("nodeAffinity", {}).get("requiredDuringSchedulingIgnoredDuringExecution", {})
+        return list(required.get("nodeSelectorTerms", ()))
 
 
 _Value = TypeVar("_Value", bound="_OfOneRelease")

@@ -55,11 +55,9 @@ def _count(node: Json, gpus: Gpus) -> int:
 
 
 def _has_type(node: Json, gpus: Gpus) -> bool:
-    required = gpus.affinity.get("nodeAffinity", {}).get("requiredDuringSchedulingIgnoredDuringExecution")
-    if not required:
+    if not gpus.node_terms:
         return True
     labels = node["metadata"].get("labels", {})
     return any(
-        all(labels.get(rule["key"]) in rule["values"] for rule in term["matchExpressions"])
-        for term in required["nodeSelectorTerms"]
+        all(labels.get(rule["key"]) in rule["values"] for rule in term["matchExpressions"]) for term in gpus.node_terms
     )

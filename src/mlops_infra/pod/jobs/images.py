@@ -5,6 +5,7 @@ A pinned image is `NAME:TAG@DIGEST`, or the id of an image that is in no registr
 
 from __future__ import annotations
 
+import re
 import secrets
 import time
 from collections.abc import Callable
@@ -15,12 +16,16 @@ from typing import Any
 from mlops_infra.pod.common.contract import Gpus
 from mlops_infra.pod.common.image_name import ImageName
 from mlops_infra.pod.common.job import NO_IMAGE, RunError, is_final, pull_cause
+from mlops_infra.pod.common.short_disk import SHORT_DISK, avoiding_short_disks
+from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs import objects
 
 LOOKS_UP = "mlops/looks-up-image"
 """The label of a pod that only shows which image its node has pulled."""
 _FAILURES = (*NO_IMAGE, "CreateContainerError", "CreateContainerConfigError")
+_IMPORTED = re.compile(r"((docker\.io/library/)?import-[\d-]+@)?sha256:\w+")
+"""What containerd reports for an image that it has not pulled."""
 _SAY_AFTER = 5
 _LONGEST_WAIT_FOR_NODE = 60
 _TRY_AGAIN = "Try again, or name the image with its digest: --image NAME@sha256:…"
@@ -67,7 +72,9 @@ class NodeLookup:
         # containerd reports any of the digests under which it has pulled this content. An earlier one may have been
         # collected by the platform's registry, or belong to another repository.
         is_doubtful = not is_same_repository or image.startswith(f"registry.{self.domain}")
-        if is_doubtful and self._ask(pinned, "Always").failure:
+        if is_doubtful and (failure := self._ask(pinned, "Always").failure):
+            if not is_final(failure):
+                raise ImageUnknownError(f"The image {pinned} cannot be pulled: {failure}", _TRY_AGAIN)
             self.say(f"the nodes cannot tell the digest of {image}, so each pod asks the registry for the tag")
             return image
         return pinned
@@ -75,7 +82,7 @@ class NodeLookup:
     def _imported_copy(self, image: str, failure: str) -> str:
         """Returns an image that somebody has put on a node. A copy from the registry may be outdated."""
         copy = self._ask(image, "Never").image
-        if copy and not _is_pulled_from(image, copy):
+        if _IMPORTED.fullmatch(copy):
             self.say(f"{image} cannot be pulled, so only the nodes that have this copy of it can run it: {copy}")
             return copy
         problem = f"The image {image} cannot be pulled: {failure}"
@@ -108,13 +115,17 @@ class NodeLookup:
                 why = pod["status"].get("message", "it has not answered")
                 raise ImageUnknownError(f"The node {node} could not look up {image}: {why}", _TRY_AGAIN)
             if not node and seconds > _LONGEST_WAIT_FOR_NODE:
-                why = " ".join(condition.get("message", "") for condition in pod["status"].get("conditions", ()))
-                raise ImageUnknownError(f"No node is in service to look up {image}: {why}", _TRY_AGAIN)
+                raise ImageUnknownError(f"No node can look up {image}: {self._why_no_node(pod)}", _TRY_AGAIN)
             if seconds > _SAY_AFTER and not has_said:
                 self.say(f"waiting until a node has pulled {image}, to learn its digest")
                 has_said = True
             time.sleep(min(0.1 + seconds / 20, 2))
         raise ImageUnknownError(f"The pod that was to look up {image} has been deleted", _TRY_AGAIN)
+
+    def _why_no_node(self, pod: Json) -> str:
+        if full := [node["metadata"]["name"] for node in self.nodes if SHORT_DISK in node["metadata"]["labels"]]:
+            return f"the disk is full on {some_of(full, 3)} (an administrator sees why with `mlops-infra doctor`)"
+        return " ".join(condition.get("message", "") for condition in pod["status"].get("conditions", ()))
 
     def _delete_left_pods(self, now: str) -> None:
         """Deletes the ended pods of earlier days, whose `mlops` was killed or has lost its connection."""
@@ -131,11 +142,13 @@ class NodeLookup:
         spec = objects.pod({}, [container], has_gpus=bool(self.gpus))["spec"]
         spec |= {"volumes": [], "restartPolicy": "Never", "activeDeadlineSeconds": self.seconds}
         spec |= {"serviceAccountName": self.account, "automountServiceAccountToken": False}
-        node_affinity = dict(self.gpus.affinity.get("nodeAffinity", {})) if self.gpus else {}
+        # Any node will do while those with the run's type of GPU are down.
+        preferences = [{"weight": 50, "preference": term} for term in self.gpus.node_terms] if self.gpus else []
         if best := self._best_nodes(image):
             term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": best}]}
-            node_affinity["preferredDuringSchedulingIgnoredDuringExecution"] = [{"weight": 100, "preference": term}]
-        spec["affinity"] = {"nodeAffinity": node_affinity}
+            preferences.append({"weight": 100, "preference": term})
+        preferred = {"preferredDuringSchedulingIgnoredDuringExecution": preferences}
+        spec["affinity"] = avoiding_short_disks({"nodeAffinity": preferred})
         return objects.manifest("Pod", f"image-{secrets.token_hex(4)}", {LOOKS_UP: "true"}, spec=spec)
 
     def _best_nodes(self, image: str) -> list[str]:
