@@ -247,7 +247,6 @@ def strike_and_fix(lab: PlatformLab, *faults: Fault) -> list[dict[str, Any]]:
                 fault.heal(lab)
             else:
                 run_as_printed(lab, finding["remedy"])
-        # A kubelet reports disk pressure for five more minutes.
         wait_for(lambda: is_healthy(lab), timeout=540, every=3)
         record.healthy()
     except AssertionError:

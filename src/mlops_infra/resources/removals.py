@@ -52,8 +52,19 @@ rm -f {EARLIER_SYSCTLS.path}
 _STOP_HAPROXY = Handler(
     "removed:haproxy", "systemctl -q disable --now haproxy.service\n", order=60, title="stop HAProxy"
 )
+_UNPIN_IMAGES = Handler(
+    "removed:pins",
+    """\
+for name in $(ctr --namespace k8s.io images list --quiet 'labels."mlops-infra/needed"==true'); do
+  ctr --namespace k8s.io images label "$name" io.cri-containerd.pinned= mlops-infra/needed= >/dev/null
+done
+""",
+    order=60,
+    title="unpin images",
+)
 _PLACES: tuple[tuple[str, tuple[Handler, ...]], ...] = (
     (r"/etc/mlops-infra/.+", ()),
+    (r"/usr/local/lib/mlops-infra/keep-images", (_UNPIN_IMAGES,)),
     (r"/usr/local/lib/mlops-infra/.+", ()),
     (r"/var/lib/prometheus/node-exporter/backup-volumes-enabled\.prom", ()),
     (r"/etc/containerd/certs\.d/[^/]+/[^/]+", ()),

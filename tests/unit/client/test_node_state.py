@@ -40,9 +40,9 @@ class Cluster:
         spec = {"nodeName": node, "containers": [{"image": image}]}
         self.pods.append({"metadata": {"labels": {label: "a"}}, "spec": spec, "status": {"phase": phase}})
 
-    def add_note(self, run, node, why, person="ada"):
+    def add_note(self, run, node, why):
         origin = dict.fromkeys((field.name for field in fields(Origin)), "")
-        origin |= {"id": run, "node": node, "person": person}
+        origin |= {"id": run, "node": node, "person": "ada"}
         self.notes[run] = json.dumps({"origin": origin, "why": why, "time": 1, "until": 1, "is_lost": False})
 
 
@@ -81,7 +81,7 @@ def test_a_label_whose_answer_was_lost_does_not_stay(roomy_node, tmp_path, clock
 
 def test_the_metrics_name_the_results_that_wait_on_this_node(roomy_node, tmp_path):
     cluster = Cluster()
-    cluster.add_note("a1", "w1", "the disk is full", person='a"\nb')
+    cluster.add_note('a"\n1', "w1", "the disk is full")
     cluster.add_note("uploading", "w1", "")
     cluster.add_note("elsewhere", "w2", "the disk is full")
     roomy_node.free = GIB
@@ -89,7 +89,7 @@ def test_the_metrics_name_the_results_that_wait_on_this_node(roomy_node, tmp_pat
     metrics.read_waiting()
     assert metrics.page("/metrics").splitlines() == [
         "mlops_node_disk_is_short 1",
-        r'mlops_node_unsaved_results{team="vision",run="a1",person="a\"\nb"} 1',
+        r'mlops_node_unsaved_results{team="vision",run="a\"\n1"} 1',
     ]
 
 
@@ -118,3 +118,12 @@ def test_the_images_of_an_evicted_endpoint_stay_needed_until_it_is_gone(tmp_path
     assert file.read_text()
     cluster.loses_answers = False
     assert listed_after(30) == []
+
+
+def test_images_are_listed_as_containerd_names_them(tmp_path):
+    cluster, imported = Cluster(), "sha256:" + "a" * 64
+    for image in ("haproxy:3@sha256:ab", "python", imported):
+        cluster.add_pod(image, "w1")
+    NeededImages([cluster], "w1", ["mlops/endpoint"], tmp_path / "images").update()
+    listed = (tmp_path / "images").read_text().split()
+    assert listed == ["docker.io/library/haproxy@sha256:ab", "docker.io/library/python:latest", imported]

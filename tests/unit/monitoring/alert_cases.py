@@ -574,7 +574,7 @@ CASES: tuple[Case, ...] = (
     Case("MlScheduleLate", *({**one, 'kube_cronjob_next_schedule_time{cronjob="scheduled-a"}': "60x60", 'kube_cronjob_info{cronjob="scheduled-a",timezone="UTC"}': "1x60"} for one in _both('kube_cronjob_status_active{cronjob="scheduled-a"}', "0x60", "1x60"))),
     Case("MlScheduleLate", *_both('kube_job_status_active{job_name="scheduled-a-1"}', "0x60", "1x60")),
     Case("MlNodeDiskShort", *_both('mlops_node_disk_is_short{node="w1"}', "1x60", "0x60")),
-    Case("MlResultsWait", *_both('mlops_node_unsaved_results{node="w1",team="a",run="0123abcd",person="ada"}', "1x60", "1x20 stale")),
+    Case("MlResultsWait", *_both('mlops_node_unsaved_results{node="w1",team="a",run="0123abcd"}', "1x60", "1x20 stale")),
     Case("LogStoreDown", *_both('log_store_used_bytes{job="logging"}', "1x2 stale", "1x60")),
     Case("LogStoreFull", *_both('log_store_read_only{job="logging",node="w1"}', "1x60", "0x60")),
     *(

@@ -47,7 +47,10 @@ class ShortDiskLabel:
 
 
 class NodeMetrics:
-    """Whether the disk is short, and the results that wait on this node. `apis` has a client for each namespace."""
+    """Whether the disk is short, and the results that wait on this node. `apis` has a client for each namespace.
+
+    Any pod can read these, so they name no person.
+    """
 
     def __init__(self, apis: Sequence[Api], node: str, folders: Collection[Path]) -> None:
         self._apis = apis
@@ -61,7 +64,7 @@ class NodeMetrics:
         for api in self._apis:
             for note in read_notes(api):
                 if note.origin.node == self._node and note.why and not note.is_lost:
-                    labels = {"team": api.namespace, "run": note.origin.id, "person": note.origin.person}
+                    labels = {"team": api.namespace, "run": note.origin.id}
                     text = ",".join(f'{name}="{escaped(str(value))}"' for name, value in labels.items())
                     waiting[f"unsaved_results{{{text}}}"] = 1
         self._waiting = waiting
@@ -87,7 +90,7 @@ class NeededImages:
     def update(self) -> None:
         """Raises RequestError. The list then stays."""
         now = time.monotonic()
-        self._seen |= {ImageName.of(image).pulled: now for image in self._images()}
+        self._seen |= {_name_on_node(image): now for image in self._images()}
         self._seen = {name: seen for name, seen in self._seen.items() if now - seen < _IMAGE_LASTS}
         if self._seen.keys() != self._listed:
             draft = self._file.with_suffix(".new")
@@ -102,6 +105,11 @@ class NeededImages:
                     if self._labels.intersection(pod["metadata"].get("labels", ())) and not has_ended(pod):
                         containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
                         yield from (container["image"] for container in containers)
+
+
+def _name_on_node(image: str) -> str:
+    """An imported image is named by its id, under which containerd lists it too."""
+    return image if image.startswith("sha256:") else ImageName.of(image).pulled
 
 
 def _is_short(folders: Collection[Path]) -> bool:

@@ -100,10 +100,10 @@ groups:
           description: "Pruning its caches has not freed enough. Runs that write much are stopped, and the kubelet evicts pods if it fills further."
           runbook: "`mlops-infra doctor` names what fills it. All works again within a minute of there being room."
       - alert: MlResultsWait
-        expr: max by (node, team, run, person) (mlops_node_unsaved_results)
+        expr: max by (node, team, run) (mlops_node_unsaved_results)
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Results of the run {{ $labels.run }} of {{ $labels.person }} ({{ $labels.team }}) wait on {{ $labels.node }}"
+          summary: "Results of the run {{ $labels.run }} of {{ $labels.team }} wait on {{ $labels.node }}"
           description: "They could not be stored, so that node has the only copy. It keeps them."
           runbook: "`mlops-infra doctor` says why. Free the disk or the storage that is full, or give them up with `mlops rm {{ $labels.run }} --unsaved`."
