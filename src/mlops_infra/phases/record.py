@@ -17,7 +17,7 @@ __all__ = ["CONFIG_COPY", "DIRECTORY", "FORMAT", "GUARD_NAMESPACE", "NAME", "rec
 NAME = "record"
 DIRECTORY = "/var/lib/mlops-infra"
 CONFIG_COPY = f"{DIRECTORY}/cluster.yaml"
-FORMAT = 3
+FORMAT = 4
 """The format of all that this release writes to a platform. Raise it when the `up` of the last release would undo
 something, because a tool refuses to change a platform with a higher one. Releases before 0.4 noted none."""
 GUARD_NAMESPACE = "needs-mlops-infra-0-4-or-later"
