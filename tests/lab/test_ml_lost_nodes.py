@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from conda_image import frameworks_image
 from ml_site import wait_until_healthy
+from platform_lab import wait_for
 from run_programs import COUNTS, HALF_A_CHECKPOINT, pulled, started
 
 pytestmark = [

@@ -43,7 +43,7 @@ from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explai
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed
 from mlops_infra.pod.install.mlflow_runs import allow_own_runs
-from mlops_infra.pod.jobs.children import stop_children
+from mlops_infra.pod.jobs.children import site_settings, stop_children
 from mlops_infra.pod.jobs.failed_starts import refuse_another_start
 from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
@@ -88,7 +88,7 @@ class Agent:
     def main(self) -> int:
         result = Result(1)
         try:
-            self.keeping = Keeping(self.order, self.job, self.log)
+            self.keeping = Keeping(self.order, self.job, self.log, keeper_saves_home=site_settings().saves_home)
             self.job.wait_for_predecessors()
             # The code counts also if the diagnosis fails.
             result = Result(self.work(self.keeping))

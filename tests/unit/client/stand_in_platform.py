@@ -37,6 +37,7 @@ SETTINGS = Settings(
     variables={},
     has_node_keeper=True,
     keeps_folders=True,
+    saves_home=True,
     gateway_image="haproxy",
     can_launch=True,
     bucket="datasets",
@@ -275,6 +276,8 @@ class StandInPlatform:
 
     def _enter_pod(self, patch, name, work):
         work.mkdir(parents=True)
+        told = self.kubernetes[f"configmaps/{contract.SETTINGS_MAP}"]["data"][contract.SETTINGS_FILE]
+        patch.setattr(agent, "site_settings", lambda: contract.Settings.from_json(told))
         node_cache = self._folder / "cache"
         for module_name, module in list(sys.modules.items()):
             if not module_name.startswith("mlops_infra.pod."):

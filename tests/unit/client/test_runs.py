@@ -17,6 +17,7 @@ from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.run_logins import renew_logins
 from mlops_infra.errors import UnreachableError, UsageError
 from mlops_infra.pod.common import contract
+from mlops_infra.pod.saving import results_lifecycle
 
 IN_IMAGE = Options(image="debian")
 """Then the agent installs nothing."""
@@ -40,6 +41,15 @@ def test_a_run_gets_its_files_and_variables_and_its_results_are_kept(platform, c
     assert (ended.state, ended.exit_code, "".join(shown)) == ("finished", 0, "sent\n$(B) $$\n")
     assert list(client.logs(run).values()) == ["sent\n$(B) $$\n"] and pulled(client, run) == {"best": "1\n"}
     assert platform.mlflow.runs[0]["info"]["status"] == "FINISHED"
+
+
+@pytest.mark.parametrize("keeper_saves_home", [True, False])
+def test_the_home_folder_is_left_only_to_a_keeper_that_saves_it(platform, client, monkeypatch, keeper_saves_home):
+    monkeypatch.setattr(results_lifecycle, "_STORED_BY_THE_POD", 0)
+    platform.tell(replace(SETTINGS, saves_home=keeper_saves_home).to_json())
+    run = start(client, "echo 1 >../model")
+    assert platform.run_pod(run) == 0
+    assert client.get(run).state == ("saving" if keeper_saves_home else "finished")
 
 
 def test_a_failure_is_diagnosed_and_not_retried(platform, client):

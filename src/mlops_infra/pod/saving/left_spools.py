@@ -21,7 +21,7 @@ from mlops_infra.pod.saving.rescue import Rescue
 from mlops_infra.pod.saving.reuse import OFFERS, withdraw_offers
 from mlops_infra.pod.snapshots.spool import ORIGIN, SAVED, STOP, UNSAVED, Spool, pinned
 
-_RETRIED_EVERY = 15
+_RETRIED_EVERY = 10
 _REUSABLE_SECONDS = 86400
 """How long a saved folder stays for its run's next pod."""
 _NOTED_SECONDS = 7 * 86400

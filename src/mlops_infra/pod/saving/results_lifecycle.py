@@ -79,11 +79,12 @@ class Keeping:
     On a platform of release 0.4 only a copy of the files outlasts the pod, and on one of 0.3 nothing does.
     """
 
-    def __init__(self, order: Order, job: Job, log: Log) -> None:
+    def __init__(self, order: Order, job: Job, log: Log, *, keeper_saves_home: bool) -> None:
         self._recipe, self._identity, self._has_keeper = order.recipe, order.identity, order.has_node_keeper
         self._job, self._log = job, log
         self._tracking, self._api = Tracking(os.environ, retry_seconds=5), Api(job.api.namespace)
         self._folder_stays = order.has_lasting_folder
+        self._keeper_saves_home = keeper_saves_home
         self._spool = Spool(_place_of_spool(order, job), _origin_of(order, job))
         self._peers = Peers.of(job) if job.size > 1 else None
         outputs = posixpath.normpath(f"{order.recipe.folder}/outputs")
@@ -298,7 +299,9 @@ class Keeping:
             return ""
         try:
             last = LastSnapshot.after(self._saver, ending)
-            if self._folder_stays and (size := last.unsaved_size()) > _STORED_BY_THE_POD:
+            # The keeper of a platform that `up` has not upgraded yet would delete the files of the home folder.
+            can_hand_over = self._folder_stays and (self._keeper_saves_home or HOME not in last.remains.seen.changed)
+            if can_hand_over and (size := last.unsaved_size()) > _STORED_BY_THE_POD:
                 self._is_handed_over = True
                 self._log.say(f"{self._spool.origin.node} saves the last {size_text(size)}, without holding a GPU")
                 return ""
