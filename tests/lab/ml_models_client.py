@@ -116,6 +116,12 @@ def delete_experiment(name):
     client.delete_experiment(client.get_experiment_by_name(name).experiment_id)
 
 
+def restore_experiment(name):
+    experiment = client.get_experiment_by_name(name)
+    if experiment and experiment.lifecycle_stage == "deleted":
+        client.restore_experiment(experiment.experiment_id)
+
+
 if __name__ == "__main__":
     with redirect_stdout(sys.stderr):
         answer = globals()[sys.argv[1]](*sys.argv[2:])

@@ -6,7 +6,6 @@ import pty
 import shlex
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -78,17 +77,15 @@ def test_what_is_deleted_after_the_plan_stays(lab, ada, does):
     assert does(ada, "loads", *shown, *later) == [False, False, True, True]
 
 
-def test_an_endpoint_and_a_schedule_keep_what_they_name(lab, does, tmp_path):
-    # A project's experiment has the name of its folder. Members of a team cannot delete experiments.
-    experiment = f"served-{os.urandom(4).hex()}"
-    bob = replace(Member.logged_in(lab, "bob"), folder=tmp_path / experiment)
+def test_an_endpoint_and_a_schedule_keep_what_they_name(lab, does):
+    bob = Member.logged_in(lab, "bob")  # Members of a team cannot delete experiments.
     bob.write("index.html", "served")
     of_run, of_model = does(bob, "unregistered")
     server = ("--port=8000", "--", "python", "-m", "http.server")
     try:
         bob("serve", "--name=shop", "--cpus=0.05", "--replicas=1", f"--env=MODEL={of_model}", *server)
         bob("run", "--every=@monthly", "--name=score", "--cpus=0.05", "--experiment=scores", "--", "echo", of_run)
-        does(bob, "delete_experiment", experiment)
+        does(bob, "delete_experiment", "mlops-endpoints")
         lab.json("ml", "collect", "--yes")
         assert does(bob, "loads", of_run, of_model) == [True, True]
         lab.kubectl("-n apps delete pods -l app.kubernetes.io/name=serve-shop")
@@ -96,6 +93,7 @@ def test_an_endpoint_and_a_schedule_keep_what_they_name(lab, does, tmp_path):
     finally:
         for name in ("shop", "score"):
             bob("stop", name, "--yes", rc=None)
+        does(bob, "restore_experiment", "mlops-endpoints")
 
 
 def test_rm_spares_the_outputs_that_the_copy_of_a_deleted_model_needs(ada, does):
