@@ -197,3 +197,10 @@ def test_a_new_database_needs_no_dump_and_one_of_unknown_version_does(master):
     assert "-mlflow-unknown-" in script(master, "before-migration 3.18.0")
     sql(master, "DROP TABLE runs CASCADE")
     assert not script(master, "before-migration 3.19.0")
+
+
+def test_the_dump_before_a_restore_names_the_mlflow_that_was_stopped(master):
+    master.run("echo 3.16.0 >/tmp/noted")
+    script(master, "note-version")
+    master.run(": >/tmp/image")
+    assert "-before-restore-mlflow-3.17.0-" in script(master, "before-restore")

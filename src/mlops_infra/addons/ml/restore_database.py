@@ -10,6 +10,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from mlops_infra.addons.ml.dump import CLIENT
+from mlops_infra.addons.ml.dump_timer import dump_script
 from mlops_infra.addons.ml.dumps import list_dumps, require_dumps, run_dump_script
 from mlops_infra.addons.ml.restore import heirs_after
 from mlops_infra.addons.ml.salts import EMPTIED
@@ -27,7 +28,6 @@ from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.phases.running_versions import running_versions
 
 __all__ = ["DatabaseRestorePlan", "RestoreDatabase"]
 
@@ -85,7 +85,7 @@ class RestoreDatabase(PlatformChange[DatabaseRestorePlan, Followed]):
         master = planned.dump.master or masters[0]
         with platform.locked(masters):
             with self._uploaded(platform, planned, master) as digest:
-                _stop_mlflow(platform, person, planned)
+                _stop_mlflow(platform, person)
                 _dump_present(platform, person, master)
                 _load(platform, person, planned.dump, master, digest)
             return Followed(planned.follow_up.apply(_for_tables_of(planned.dump, platform), person))
@@ -134,11 +134,10 @@ def _for_tables_of(dump: DatabaseDump, platform: Platform) -> Platform:
     return platform.with_context(platform.context, allow_downgrade=("mlflow",)) if dump.mlflow else platform
 
 
-def _stop_mlflow(platform: Platform, person: Person, planned: DatabaseRestorePlan) -> None:
+def _stop_mlflow(platform: Platform, person: Person) -> None:
     person.note("· stopping MLflow")
     admin = StoreAdmin(platform, "The database was not replaced", _AGAIN)
-    if running := running_versions(planned.follow_up.seen.api).get("mlflow"):
-        admin.note("mlflow", running)
+    admin.run(dump_script(platform.cluster, "note-version"))
     # The `up` then sets the logins again: the dump has those of its time.
     admin.note("services", "")
     admin.note(EMPTIED, "")
