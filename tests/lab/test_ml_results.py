@@ -67,7 +67,7 @@ def test_the_home_folder_is_saved_without_its_secrets_and_is_not_served(ada):
     assert pulled(ada, run) == ["home-files/ray_results/large", "home-files/ray_results/model.pt", "listing"]
     assert "~/token (it has the value of TOKEN)" in ada("pull", run).stderr
     resumed = ada("run", "--resume", run, "--env-file=.env", "--", "cat ~/ray_results/model.pt; ls -a ~").stdout
-    assert "resnet50-v2" in resumed and "token" not in resumed
+    assert "resnet50-v2" in resumed and not {"token", ".tokens"} & set(resumed.splitlines())
     words = ("--name=shop", "--port=8000", "--replicas=1", "--resume", run, "--", "python", "-m", "http.server", "-d..")
     ada("serve", *words)
     try:
