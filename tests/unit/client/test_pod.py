@@ -122,4 +122,4 @@ def test_a_checkpoint_in_the_hidden_cache_of_home_is_named_but_no_installers_fil
         (tmp_path / ".cache" / name / "file").write_bytes(b"1" * size)
     said = []
     disk.HomeCache(said.append).name_large_files()
-    assert len(said) == 1 and "folder: ~/.cache/nanochat (" in said[0]
+    assert len(said) == 1 and "cache: ~/.cache/nanochat (" in said[0]

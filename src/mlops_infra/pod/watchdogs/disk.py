@@ -57,7 +57,7 @@ class HomeCache:
         if paths := _large(path for path in cached if path not in self._named):
             names = some_of(f"~/{path.relative_to(WORK)}" for path in paths)
             self._say(
-                f"not kept, because it is outside the project's folder: {names} ({size_text(_used_by(paths))}). "
+                f"not kept, because it is in a cache: {names} ({size_text(_used_by(paths))}). "
                 "To keep such files, write them to outputs/."
             )
             self._named.update(paths)
