@@ -204,3 +204,14 @@ def test_the_dump_before_a_restore_names_the_mlflow_that_was_stopped(master):
     script(master, "note-version")
     master.run(": >/tmp/image")
     assert "-before-restore-mlflow-3.17.0-" in script(master, "before-restore")
+
+
+def test_a_dump_for_a_restore_must_fit_above_the_reserve(master):
+    script(master, "fits 1000")
+    assert "would take the reserve" in script(master, f"fits {4 * 2**30}", rc=1)
+
+
+def test_the_marks_of_the_stores_are_set_without_notices(master):
+    for _ in range(2):
+        reply = master.exchange(f"{LOGIN}; sh /etc/dump/dump.sh use && sh /etc/dump/dump.sh state")
+        assert (reply.rc, reply.stderr) == (0, "") and b"database=used" in reply.stdout

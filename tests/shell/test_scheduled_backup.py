@@ -277,7 +277,12 @@ def test_a_folder_gets_copies_only_while_its_disk_is_mounted(master: Sandbox) ->
     rc, said = backup(master)
     assert rc == 1 and "/mnt/nas/site is on the same disk as /" in said
     assert master.run("ls -A /mnt/nas") == "" and metric(master, "missing_copies") == "1"
-    master.run(f"mount -t tmpfs tmpfs /mnt/nas; rm {DIRECTORY}/*")
+    master.run("mount -t tmpfs tmpfs /mnt/nas")
+    assert "is in memory" in backup(master, "--now")[1]
+    master.run(
+        "mkdir -p /tmp/l /tmp/u /tmp/w; mount -t overlay -o lowerdir=/tmp/l,upperdir=/tmp/u,workdir=/tmp/w nas /mnt/nas"
+    )
+    master.run(f"rm {DIRECTORY}/*")
     rc, said = backup(master, "--now")
     assert rc == 0, said
     assert master.run("ls -A /mnt/nas/site").split() == bundles(master)

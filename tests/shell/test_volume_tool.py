@@ -357,10 +357,15 @@ def test_a_folder_is_used_only_on_another_disk_than_the_volumes(box):
         backup = {"copies": [{"name": "nas", "folder": {"path": path}}], "volumes": {"enabled": True}}
         install(box, more={"backup": backup})
 
-    for path in ("/tmp/beside-volumes", "/mnt/nas/site"):
+    for path, reason in (("/tmp/site", "is in memory"), ("/mnt/nas/site", "is on the same disk as")):
         to_folder(path)
-        assert "is on the same disk as" in str(tool(box, "save create", rc=1))
+        assert reason in str(tool(box, "save create", rc=1))
         assert box.exchange(f"test -e {path}").rc == 1
-    box.run("mkdir -p /mnt/nas; mount -t tmpfs tmpfs /mnt/nas")
+    box.run("mkdir -p /mnt/nas /tmp/l /tmp/u /tmp/w")
+    box.run("mount -t overlay -o lowerdir=/tmp/l,upperdir=/tmp/u,workdir=/tmp/w nas /mnt/nas")
     assert ["saved", "shop/db", "nas"] in [line[:3] for line in tool(box, "save create")]
     assert box.run("ls /mnt/nas/site") == "volumes-site\n"
+    box.run("cp -a /mnt/nas/site /srv/copied")
+    to_folder("/srv/copied")
+    assert snapshots(box)
+    assert "is on the same disk as" in str(tool(box, "save create", rc=1))

@@ -68,6 +68,13 @@ def restore(
     keys: list[Path] = typer.Option(
         [], "--key", metavar="FILE", help="With --database: a private key; default: the site's own."
     ),
+    *,
+    allow_result_loss: bool = typer.Option(
+        False, "--allow-result-loss", help="With --database: continue although runs have not ended."
+    ),
+    allow_data_loss: bool = typer.Option(
+        False, "--allow-data-loss", help="With --database: continue if the present database cannot be dumped."
+    ),
 ) -> int:
     """Replace the database and all objects by their backup.
 
@@ -87,9 +94,11 @@ def restore(
     options = options_of(ctx)
     if options.limit:
         raise UsageError("--limit is not possible: the stores are on several nodes")
-    if keys and database is None:
-        raise UsageError("--key needs --database", remedy="mlops-infra ml restore --database last --key FILE")
-    kind: PlatformChange[Any, Followed] = RestoreMl() if database is None else RestoreDatabase(database, keys)
+    if database is None and (keys or allow_result_loss or allow_data_loss):
+        raise UsageError("--key and the options that allow a loss need --database", remedy="Add --database last.")
+    kind: PlatformChange[Any, Followed] = RestoreMl()
+    if database is not None:
+        kind = RestoreDatabase(database, keys, loses_results=allow_result_loss, loses_present=allow_data_loss)
     views = {MlRestore: as_text(restore_text), DatabaseRestorePlan: as_text(database_restore_text), Followed: silent}
     terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), **views})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:

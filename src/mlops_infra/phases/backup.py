@@ -21,6 +21,7 @@ from mlops_infra.resources import Directory, File, Missing, Packages, UnitState,
 __all__ = [
     "DIRECTORY",
     "DUMP_RECIPIENTS",
+    "DUMP_SCRIPT",
     "RECIPIENTS",
     "SCRIPT",
     "UNIT",
@@ -42,6 +43,7 @@ _SETTINGS = "/etc/mlops-infra/backup"
 RECIPIENTS = f"{_SETTINGS}/recipients"
 DUMP_RECIPIENTS = "/etc/mlops-infra/ml-dumps/recipients"
 """The same public keys for the dumps of the ML database, which need no schedule."""
+DUMP_SCRIPT = "/usr/local/lib/mlops-infra/mlops-infra-ml-dump"
 _SERVICE = f"/etc/systemd/system/{UNIT}.service"
 _TIMER = f"/etc/systemd/system/{UNIT}.timer"
 _SECONDS = {"s": 1, "min": 60, "m": 60, "h": 3600, "": 1}

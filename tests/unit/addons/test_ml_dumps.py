@@ -1,10 +1,12 @@
 """Who gets the dumps of the ML database, for which keys, and which one a restore takes."""
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 from ml_cluster import DATABASE, S3, cluster
+from mlops_infra.addons.ml import restore_database
 from mlops_infra.addons.ml.addon import ADDON
 from mlops_infra.addons.ml.restore_database import RestoreDatabase
 from mlops_infra.app.backup.database_dumps import dump_of, latest
@@ -15,6 +17,7 @@ from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts, ReadText
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.backup import DUMP_RECIPIENTS
+from mlops_infra.pod.common.store_needs import Need
 
 COLLEAGUE = "age12rv93cyctmx87czp32hse3dttpl59sjhp2yyp9dfarx2e58k23wqhtk995"
 CONFIG = """\
@@ -75,9 +78,45 @@ def test_the_dump_of_a_later_mlflow_is_refused():
     def refuse(made_by):
         follow_up = SimpleNamespace(refusals=())
         RestoreDatabase("last").refuse(
-            SimpleNamespace(dump=dump(1, mlflow=made_by), mlflow="3.18.0", follow_up=follow_up)
+            SimpleNamespace(dump=dump(1, mlflow=made_by), mlflow="3.18.0", follow_up=follow_up, needs=())
         )
 
     refuse("3.9.0")
     with pytest.raises(InfraError, match=r"cannot read a database of MLflow 3\.19\.0"):
         refuse("3.19.0")
+
+
+@pytest.mark.parametrize(
+    ("fault", "option", "words"),
+    [("run", "loses_results", "could no longer save"), ("dump", "loses_present", "cannot be dumped")],
+)
+def test_a_restore_loses_runs_or_the_present_database_only_on_request(tmp_path, monkeypatch, fault, option, words):
+    steps = []
+
+    def script(_platform, _master, command, *_):
+        if fault == "dump" and command == "before-restore":
+            raise InfraError("no room")
+        steps.append(command)
+
+    stand_ins = {
+        "run_dump_script": script,
+        "identities_of": lambda *_: [],
+        "_decrypted_size": lambda *_: 1,
+        "_uploaded": lambda *_: nullcontext("sum"),
+        "_needs": lambda _: (Need(fault if fault == "run" else "schedule", "apps", "train"),),
+        "_stop_mlflow": lambda *_: steps.append("stop"),
+        "_load": lambda *_: steps.append("load"),
+        "_for_tables_of": lambda _, platform: platform,
+    }
+    for name, stand_in in stand_ins.items():
+        monkeypatch.setattr(restore_database, name, stand_in)
+    context = SimpleNamespace(site=SimpleNamespace(directory=tmp_path))
+    platform = SimpleNamespace(cluster=cluster(), context=context, locked=nullcontext)
+    follow_up = SimpleNamespace(seen=SimpleNamespace(facts={"m1": None}), apply=lambda *_: None)
+    planned = SimpleNamespace(dump=dump(1), file=tmp_path, follow_up=follow_up)
+    person = SimpleNamespace(note=lambda _: None)
+    with pytest.raises(InfraError, match=words):
+        RestoreDatabase("last").apply(platform, person, planned)
+    assert "stop" not in steps
+    RestoreDatabase("last", **{option: True}).apply(platform, person, planned)
+    assert steps[-2:] == ["stop", "load"]

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from world import Person
 
+from mlops_infra.app.backup.database_dumps import dump_of
 from mlops_infra.app.change import change
 from mlops_infra.app.nodes import reset
 from mlops_infra.app.nodes.reset import Reset, ResetPlan
@@ -187,6 +188,11 @@ def test_the_latest_dump_of_the_ml_database_leaves_the_masters_first(
     reply.rc = 0
     kept = change(site.platform, person, site.reset()).dump
     assert applied and kept is not None and (kept.name, kept.read_bytes()) == (name, b"encrypted")
+    monkeypatch.setattr(type(site.platform.cluster), "dumps_ml_database", True)
+    for made, wanted in ((None, name), (dump_of(name.replace("0102", "0103"), "m2"), name.replace("0102", "0103"))):
+        monkeypatch.setattr(reset, "new_dump", lambda *_, made=made: made)
+        kept = change(site.platform, person, site.reset()).dump
+        assert kept is not None and kept.name == wanted
 
 
 @pytest.mark.parametrize(("typed", "agrees"), [("site\n", True), ("y\n", False), ("yes\n", False), ("\n", False)])

@@ -1,6 +1,8 @@
 """A folder as a copy destination, through a master that is this machine's shell."""
 
 import hashlib
+import os
+import shutil
 import subprocess
 import tempfile
 from types import SimpleNamespace
@@ -40,7 +42,11 @@ def store_at(folder, volumes, site):
     return open_copy_store(context.cluster.backup.copies[0], context, SimpleNamespace(connect=connect))
 
 
-def test_a_folder_takes_and_returns_bundles_unless_it_is_on_the_disk_of_the_data(tmp_path):
+def test_a_folder_takes_and_returns_bundles_unless_it_is_on_the_disk_of_the_data(tmp_path, monkeypatch):
+    # /dev/shm stands for another disk.
+    (tmp_path / "stat").write_text(f'#!/bin/sh\n[ "$1" = -f ] && echo nfs || exec {shutil.which("stat")} "$@"\n')
+    (tmp_path / "stat").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     bundle = tmp_path / "site-20270102T030405Z.tar.age"
     bundle.write_bytes(b"bundle")
     digest = hashlib.sha256(b"bundle").hexdigest()
@@ -52,5 +58,5 @@ def test_a_folder_takes_and_returns_bundles_unless_it_is_on_the_disk_of_the_data
         assert store.names() == []
         store.put(bundle, digest)
         assert store.names() == [(bundle.name, 6)]
-        store.get(bundle.name, tmp_path / "fetched")
+        store_at(f"{other_disk}/new", other_disk, tmp_path).get(bundle.name, tmp_path / "fetched")
     assert (tmp_path / "fetched").read_bytes() == b"bundle"

@@ -10,7 +10,7 @@ from mlops_infra.addons.ml.shared import NAMESPACE, STATE
 from mlops_infra.core import Resource, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.eviction import reserve_in_shell
-from mlops_infra.phases.backup import DIRECTORY, DUMP_RECIPIENTS
+from mlops_infra.phases.backup import DIRECTORY, DUMP_RECIPIENTS, DUMP_SCRIPT
 from mlops_infra.render import render
 from mlops_infra.resources import File, Packages, UnitState, daemon_reload, kubectl_prelude
 
@@ -22,7 +22,6 @@ FAILURE = "/var/lib/mlops-infra/ml-dump-failure"
 """It exists while this master's last dump has failed, and says why."""
 LONGEST_DUMP = 6 * 3600
 """Seconds for a dump or a load."""
-_SCRIPT = f"/usr/local/lib/mlops-infra/{UNIT}"
 _KEEP_OTHERS = 5
 """How many dumps stay for each reason but the night."""
 _SERVICE = f"""\
@@ -34,7 +33,7 @@ ConditionPathExists=/etc/kubernetes/admin.conf
 [Service]
 Type=oneshot
 # `mlops-infra doctor` reports a failure.
-ExecStart=-{_SCRIPT} timer
+ExecStart=-{DUMP_SCRIPT} timer
 TimeoutStartSec={LONGEST_DUMP}
 Nice=10
 """
@@ -84,7 +83,7 @@ def dump_resources(cluster: Cluster, recipients: Sequence[str]) -> tuple[Resourc
     return (
         Packages("ml-dumps", {"age": None}),
         File(DUMP_RECIPIENTS, "".join(f"{key}\n" for key in recipients), mode=0o644),
-        File(_SCRIPT, f"#!/bin/sh\n# Written by mlops-infra.\n{dump_script(cluster)}", mode=0o755),
+        File(DUMP_SCRIPT, f"#!/bin/sh\n# Written by mlops-infra.\n{dump_script(cluster)}", mode=0o755),
         File(f"/etc/systemd/system/{UNIT}.service", _SERVICE, notifies=reload),
         File(TIMER_FILE, _TIMER, notifies=reload),
         UnitState(f"{UNIT}.timer", enabled=True, active=True),

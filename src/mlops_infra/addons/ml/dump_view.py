@@ -7,6 +7,7 @@ from dataclasses import asdict
 from typing import Any
 
 from mlops_infra.addons.ml.dumps import Dumps
+from mlops_infra.addons.ml.needs import remedy_for
 from mlops_infra.addons.ml.restore_database import DatabaseRestorePlan
 from mlops_infra.pod.common.text import size_text
 from mlops_infra.ui.console import Style, table
@@ -31,11 +32,16 @@ def database_restore_text(planned: DatabaseRestorePlan, style: Style) -> str:
     time = style.strong(f"{dump.created:%F %T} UTC")
     lines = [
         f"The experiments, runs and registered models go back to {time}: {dump.name}",
-        "Later runs are no longer listed, and those that still run cannot save. Artifacts and images stay as they are.",
+        "Later runs are no longer listed. Artifacts and images stay as they are.",
         "The present database is dumped first, so that you can return to it.",
     ]
     if dump.mlflow and dump.mlflow != planned.mlflow:
         lines.append(f"The dump is of MLflow {dump.mlflow}, and cluster.yaml starts {planned.mlflow}.")
+    lines += [
+        f"{style.warn('warning:')} if {need.title} began after the dump, MLflow will not know it. Then, with a grant "
+        f"for its namespace, {remedy_for(need)}"
+        for need in planned.needs
+    ]
     lines += _problem_lines(planned.problems, style)
     lines += [
         f"{style.warn('warning:')} the dump is older than the team {team}, which may get the workspace of the deleted "

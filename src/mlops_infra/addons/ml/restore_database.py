@@ -8,10 +8,12 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 from mlops_infra.addons.ml.dump import CLIENT
 from mlops_infra.addons.ml.dump_timer import dump_script
 from mlops_infra.addons.ml.dumps import list_dumps, require_dumps, run_dump_script
+from mlops_infra.addons.ml.needs import all_needs
 from mlops_infra.addons.ml.restore import heirs_after
 from mlops_infra.addons.ml.salts import EMPTIED
 from mlops_infra.addons.ml.stores import StoreAdmin
@@ -20,7 +22,7 @@ from mlops_infra.app.backup.bundle import BundleError, decrypted
 from mlops_infra.app.backup.chosen import identities_of
 from mlops_infra.app.backup.database_dumps import BEFORE_RESTORE, DatabaseDump, dump_of, fetch_dump, latest
 from mlops_infra.app.backup.store import directory_of
-from mlops_infra.app.backup.upload import send_pieces
+from mlops_infra.app.backup.upload import PIECE, send_pieces
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
 from mlops_infra.app.platform import Platform
@@ -28,12 +30,13 @@ from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.pod.common.store_needs import Need
 
 __all__ = ["DatabaseRestorePlan", "RestoreDatabase"]
 
 _UPLOAD = "/var/lib/mlops-infra/ml-database-restore"
 """The directory on a master that has the decrypted dump while it is loaded."""
-_AGAIN = "Run the same command again. To go on with the database as it is: mlops-infra up"
+_AGAIN = "Run the same command again. To keep the database as it is: mlops-infra up"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,14 +52,21 @@ class DatabaseRestorePlan:
     mlflow: str
     follow_up: FollowUp
     heirs: tuple[str, ...]
+    needs: tuple[Need, ...]
+    """The schedules and the unfinished runs."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreDatabase(PlatformChange[DatabaseRestorePlan, Followed]):
-    """`name`: that of a dump, a path, or `last`. `keys`: files with private keys; by default the site's own."""
+    """`name`: that of a dump, a path, or `last`. `keys`: files with private keys; by default the site's own.
+
+    `loses_results`: runs may be unfinished. `loses_present`: the present database is replaced even without a copy.
+    """
 
     name: str
     keys: Sequence[Path] = ()
+    loses_results: bool = False
+    loses_present: bool = False
     question: str = "Replace the database?"
 
     def plan(self, platform: Platform) -> DatabaseRestorePlan:
@@ -69,7 +79,9 @@ class RestoreDatabase(PlatformChange[DatabaseRestorePlan, Followed]):
             raise admin.error(f"the pod {CLIENT} is not ready")
         heirs = heirs_after(admin, f"{dump.created:%F %T} UTC")
         follow_up = plan_follow_up(_for_tables_of(dump, platform))
-        return DatabaseRestorePlan(dump, file, problems, platform.cluster.versions.mlflow, follow_up, heirs)
+        return DatabaseRestorePlan(
+            dump, file, problems, platform.cluster.versions.mlflow, follow_up, heirs, _needs(platform)
+        )
 
     def refuse(self, planned: DatabaseRestorePlan) -> None:
         made_by = planned.dump.mlflow
@@ -78,15 +90,21 @@ class RestoreDatabase(PlatformChange[DatabaseRestorePlan, Followed]):
                 f"MLflow {planned.mlflow} cannot read a database of MLflow {made_by}",
                 remedy=f'Choose an earlier dump, or set `versions.mlflow: "{made_by}"` in cluster.yaml.',
             )
+        self._refuse_runs(planned.needs)
         refuse(planned.follow_up.refusals)
 
     def apply(self, platform: Platform, person: Person, planned: DatabaseRestorePlan) -> Followed:
         masters = [name for name in planned.follow_up.seen.facts if platform.cluster.role(name) == "master"]
         master = planned.dump.master or masters[0]
-        with platform.locked(masters):
-            with self._uploaded(platform, planned, master) as digest:
+        with platform.locked(masters), TemporaryDirectory(dir=platform.context.site.directory) as scratch:
+            file = planned.file or fetch_dump(platform, planned.dump, Path(scratch))
+            identities = identities_of(platform.context, self.keys)
+            size = _decrypted_size(file, identities)
+            self._dump_present(platform, person, master)
+            with _uploaded(platform, master, file, identities, size) as digest:
+                # The question may have been open for long.
+                self._refuse_runs(_needs(platform))
                 _stop_mlflow(platform, person)
-                _dump_present(platform, person, master)
                 _load(platform, person, planned.dump, master, digest)
             return Followed(planned.follow_up.apply(_for_tables_of(planned.dump, platform), person))
 
@@ -108,25 +126,64 @@ class RestoreDatabase(PlatformChange[DatabaseRestorePlan, Followed]):
             )
         return dump, None, listed.problems
 
-    @contextmanager
-    def _uploaded(self, platform: Platform, planned: DatabaseRestorePlan, master: str) -> Iterator[str]:
-        """Yields the sha256 of the decrypted dump while the master has it. The private key stays on the workstation."""
-        identities = identities_of(platform.context, self.keys)
-        session = platform.transport.connect(targets_of(platform.context)[master])
+    def _refuse_runs(self, needs: Sequence[Need]) -> None:
+        runs = [need.title for need in needs if need.kind == "run"]
+        if runs and not self.loses_results:
+            raise InfraError(
+                "Nothing was changed: runs that the dump does not know could no longer save their results",
+                details="\n".join(f"{title} has not ended" for title in runs),
+                remedy="Wait for their end, stop them with `mlops stop`, or add --allow-result-loss.",
+            )
+
+    def _dump_present(self, platform: Platform, person: Person, master: str) -> None:
         try:
-            with TemporaryDirectory(dir=platform.context.site.directory) as scratch, ThreadPoolExecutor(1) as pool:
-                file = planned.file or fetch_dump(platform, planned.dump, Path(scratch))
-                try:
-                    with decrypted(file, identities) as plain:
-                        digest = send_pieces(pool, {master: session}, plain, _UPLOAD)
-                except BundleError as error:
-                    error.brief = error.brief.replace(str(file), file.name)
-                    error.remedy = "Nothing was changed. Use another key with --key FILE, or another of `ml dumps`."
-                    raise
-            yield digest
-        finally:
-            with suppress(InfraError):
-                session.exchange(f"rm -rf {_UPLOAD}", b"", deadline=60)
+            if name := run_dump_script(platform, master, BEFORE_RESTORE):
+                person.note(f"· the present database is kept on {master} as {name}")
+        except InfraError as error:
+            details = error.details or error.brief
+            if not self.loses_present:
+                raise InfraError(
+                    "Nothing was changed: the present database cannot be dumped",
+                    details=details,
+                    remedy="Fix that, or replace it without a copy: add --allow-data-loss.",
+                ) from error
+            person.note(f"· the present database cannot be dumped: {details}")
+
+
+def _needs(platform: Platform) -> tuple[Need, ...]:
+    """Returns the schedules and the unfinished runs."""
+    if not platform.cluster.workbench.enabled:
+        return ()
+    needs = all_needs(StoreAdmin(platform, "The runs cannot be listed", "mlops-infra doctor"))
+    return tuple({need.title: need for need in needs if need.kind != "endpoint"}.values())
+
+
+def _decrypted_size(file: Path, identities: Sequence[Any]) -> int:
+    """Reads the whole dump. Raises BundleError if it is damaged, or needs another key."""
+    size = 0
+    try:
+        with decrypted(file, identities) as plain:
+            while piece := plain.read(PIECE):
+                size += len(piece)
+    except BundleError as error:
+        error.brief = error.brief.replace(str(file), file.name)
+        error.remedy = "Nothing was changed. Use another key with --key FILE, or another of `ml dumps`."
+        raise
+    return size
+
+
+@contextmanager
+def _uploaded(platform: Platform, master: str, file: Path, identities: Sequence[Any], size: int) -> Iterator[str]:
+    """Yields the sha256 of the decrypted dump while the master has it. The private key stays on the workstation."""
+    session = platform.transport.connect(targets_of(platform.context)[master])
+    try:
+        run_dump_script(platform, master, "fits", str(size))
+        with ThreadPoolExecutor(1) as pool, decrypted(file, identities) as plain:
+            digest = send_pieces(pool, {master: session}, plain, _UPLOAD)
+        yield digest
+    finally:
+        with suppress(InfraError):
+            session.exchange(f"rm -rf {_UPLOAD}", b"", deadline=60)
 
 
 def _for_tables_of(dump: DatabaseDump, platform: Platform) -> Platform:
@@ -142,16 +199,6 @@ def _stop_mlflow(platform: Platform, person: Person) -> None:
     admin.note("services", "")
     admin.note(EMPTIED, "")
     admin.delete("deployment", MLFLOW.name, "--cascade=foreground")
-
-
-def _dump_present(platform: Platform, person: Person, master: str) -> None:
-    try:
-        if name := run_dump_script(platform, master, BEFORE_RESTORE):
-            person.note(f"· the present database is kept on {master} as {name}")
-    except InfraError as error:
-        # A damaged database is a reason for a restore.
-        person.note(f"· the present database cannot be dumped: {error.details or error.brief}")
-        person.confirm("Replace it without a copy? If not, `mlops-infra up` starts MLflow again.")
 
 
 def _load(platform: Platform, person: Person, dump: DatabaseDump, master: str, digest: str) -> None:

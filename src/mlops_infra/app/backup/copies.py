@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from shlex import quote
 from typing import Protocol
 
 from mlops_infra.app.backup.bundle import verify
@@ -182,6 +183,9 @@ class FolderCopyStore(_DirectoryCopyStore):
             silent = UnreachableError(f"no master responds that could reach {self._directory}")
             self._session = on_first_master(self._context, self._transport, lambda _, session: session, silent)
         guard = folder_guard(self._directory, self._context.cluster.storage.path)
+        if command not in (PUT, COMMIT, REMOVE):
+            # A folder that was copied to the only disk of a new server can be read. A missing mount is not "empty".
+            guard = f"[ -d {quote(self._directory)} ] || {guard}"
         reply = self._session.exchange(f"{guard} || exit 1; {command}", stdin, deadline=_DEADLINE)
         if reply.rc != 0:
             master = self._session.name

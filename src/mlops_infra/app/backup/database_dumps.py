@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -13,9 +14,9 @@ from mlops_infra.app.backup.store import staged
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError
-from mlops_infra.phases.backup import DIRECTORY
+from mlops_infra.phases.backup import DIRECTORY, DUMP_SCRIPT
 
-__all__ = ["BEFORE_RESTORE", "DatabaseDump", "dump_of", "fetch_dump", "latest"]
+__all__ = ["BEFORE_RESTORE", "DatabaseDump", "dump_of", "fetch_dump", "latest", "new_dump"]
 
 BEFORE_RESTORE = "before-restore"
 _NAME = re.compile(
@@ -55,6 +56,17 @@ def latest(dumps: Iterable[DatabaseDump]) -> DatabaseDump | None:
     """Returns the newest dump that has runs, or else the newest. What a restore has replaced comes last, so that a
     repeated restore chooses the same one."""
     return max(dumps, key=lambda dump: (dump.reason != BEFORE_RESTORE, dump.runs > 0, dump.created), default=None)
+
+
+def new_dump(platform: Platform, masters: Iterable[str]) -> DatabaseDump | None:
+    """Returns a new dump of the first of these masters that can make one; None if none can."""
+    for master in masters:
+        with suppress(InfraError):
+            session = platform.transport.connect(targets_of(platform.context)[master])
+            reply = session.exchange(f"{DUMP_SCRIPT} manual", b"", deadline=_DEADLINE)
+            if dump := dump_of(reply.stdout.decode("utf-8", "replace").strip(), master):
+                return dump
+    return None
 
 
 def fetch_dump(platform: Platform, dump: DatabaseDump, directory: Path) -> Path:

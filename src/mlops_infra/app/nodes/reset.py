@@ -8,7 +8,7 @@ from datetime import datetime
 from pathlib import Path, PurePosixPath
 
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
-from mlops_infra.app.backup.database_dumps import DatabaseDump, dump_of, fetch_dump, latest
+from mlops_infra.app.backup.database_dumps import DatabaseDump, dump_of, fetch_dump, latest, new_dump
 from mlops_infra.app.backup.store import directory_of, newest
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.foreign_losses import Loss, losses_of
@@ -190,7 +190,7 @@ class Reset:
             if planned.etcd and self.backs_up and not self.names:
                 backup = self._back_up(platform)
                 person.show(backup)
-            dump = self._keep_dump(platform, again.latest_dump)
+            dump = self._keep_dump(platform, person, again) if self.backs_up else None
             run = apply_proposal(platform, person, again.proposal, exactly=False)
         if not self.names and run.changed:
             # It is for a cluster that does not exist any more. `up` fetches that of the next one.
@@ -210,8 +210,16 @@ class Reset:
         yield from (finding.brief for finding in refusals)
         yield from dict.fromkeys(f"  try: {finding.remedy}" for finding in refusals)
 
-    def _keep_dump(self, platform: Platform, dump: DatabaseDump | None) -> Path | None:
-        if dump is None or not self.backs_up:
+    def _keep_dump(self, platform: Platform, person: Person, planned: ResetPlan) -> Path | None:
+        dump = planned.latest_dump
+        if platform.cluster.dumps_ml_database and not self.names:
+            new = new_dump(platform, planned.etcd)
+            dump = latest(filter(None, (new, dump)))
+            if dump is None:
+                person.note("The ML database cannot be dumped, and the masters have no earlier dump: none is kept.")
+            elif dump is not new:
+                person.note(f"The ML database has no new dump with runs. That of {dump.created:%F %R} UTC is kept.")
+        if dump is None:
             return None
         try:
             return fetch_dump(platform, dump, directory_of(platform.cluster, platform.context.site))
