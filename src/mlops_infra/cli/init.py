@@ -47,8 +47,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     store_size: str = typer.Option(
         "", "--store-size", metavar="SIZE", help="With --ml: the size of the object store, such as 2Ti; default: 100Gi."
     ),
-    backup_to: str = typer.Option(
-        "",
+    backup_to: str | None = typer.Option(
+        None,
         "--backup-to",
         metavar="WHERE",
         help="The destination of backups: /FOLDER on another disk or a mounted NAS, USER@HOST:/FOLDER, "
@@ -153,9 +153,9 @@ def _show_steps(steps: list[str]) -> None:
     write(sys.stderr, "".join(f"{step}\n" for step in steps))
 
 
-def _destination(given: str, *, is_adopting: bool) -> dict[str, Any] | None:
+def _destination(given: str | None, *, is_adopting: bool) -> dict[str, Any] | None:
     """The value of --backup-to. Raises UsageError."""
-    if not given:
+    if given is None:
         return None
     if is_adopting:
         raise UsageError("--from-cluster writes only what runs", remedy="add `backup` after the adoption")

@@ -72,6 +72,8 @@ def test_ssh_gets_the_key_of_the_host_and_a_login_key_of_its_own(here, monkeypat
     [
         ("backups", "A folder begins with `/`"),
         ("/mnt/../tmp/x", "a folder of the system"),
+        ("/run/backups", "a folder of the system"),
+        ("", "write one of"),
         ("/mnt/my disk", "the path is not valid"),
         ("nas.test:/export/ml", "mount that NAS"),
         ("https://me:hush@s3.test/all", "without a login"),

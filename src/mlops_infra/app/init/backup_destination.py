@@ -40,7 +40,7 @@ _SSH = (
     re.compile(rf"(ssh|sftp)://{_LOGIN}(:(?P<port>[0-9]+))?{_FOLDER_AND_KEY}"),
     re.compile(rf"{_LOGIN}:{_FOLDER_AND_KEY}"),
 )
-_SYSTEM_FOLDERS = ("", "boot", "dev", "etc", "proc", "sys", "tmp", "usr")
+_SYSTEM_FOLDERS = ("", "boot", "dev", "etc", "proc", "run", "sys", "tmp", "usr")
 
 
 def parse_destination(said: str) -> dict[str, Any]:
@@ -92,7 +92,10 @@ def _folder(said: str) -> dict[str, Any]:
 
 def _bucket(said: str) -> dict[str, Any]:
     if not (found := _BUCKET.fullmatch(said)):
-        raise ValueError("write a bucket's URL, without a login, and with a name of at least 3 characters")
+        raise ValueError(
+            "write a bucket's URL as https://HOST/BUCKET or s3://BUCKET, without a login. "
+            "The name of a bucket has at least 3 characters"
+        )
     parts = found.groupdict() | {"prefix": found["prefix"] and f"{found['prefix']}/"}
     s3 = {key: value for key, value in parts.items() if value} | _S3_KEYS
     _check(S3Destination, s3)
