@@ -88,6 +88,18 @@ def test_a_late_snapshot_cannot_be_resumed_and_goes_with_the_files_of_its_run(pl
     assert not [path for path in platform.mlflow if name in path]
 
 
+def test_a_file_of_the_home_folder_can_be_named_as_the_log_does(platform, client, store, tmp_path):
+    end_runs(platform)
+    run = client.run(["true"], PLAIN)
+    pod = Pod(tmp_path / "pod", store, artifacts=run.artifacts)
+    pod.write({"../models/a": "1", "../models/b": "2"})
+    pod.finish()
+    platform.mlflow.update(store)
+    assert [file.path for file in client.files(run, paths=["~/models/a"]).files] == ["home-files/models/a"]
+    client.remove_files(run, ["~/models/a"])
+    assert [file.path for file in client.files(run).files] == ["home-files/models/b"]
+
+
 def test_rm_asks_and_afterwards_pull_and_resume_say_why_files_are_missing(platform, client):
     end_runs(platform)
     run = client.run(["true"], PLAIN)

@@ -12,7 +12,7 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run, notes_by_run
 from mlops_infra.client.runs.save_status import Kept, named_commits, unsaved_error
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, Piece, is_inside, own_name
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, Piece, is_inside, own_name, shown_home
 
 JOURNALS = ("-wal", "-shm", "-journal")
 """What SQLite adds to the name of a database for the files that belong to it."""
@@ -86,8 +86,11 @@ def chosen_entries(session: Session, kept: Kept, paths: Sequence[str]) -> dict[s
         found = _below(path, entries)
         if not found and run.kind != "notebook" and is_inside(path, "outputs"):
             found = _below(posixpath.relpath(path, "outputs"), entries)
+        if not found and path.startswith("~/") and kept.saved:
+            found = _below(shown_home(kept.saved[0].snapshot) + path[1:], entries)
         if not found:
-            raise InfraError(f"{run.id} has no saved file or folder {given}", remedy=f"mlops pull {run.id} --list")
+            brief = f"{run.id} has no saved file or folder {given}"
+            raise InfraError(brief, details=kept.left_out(), remedy=f"mlops pull {run.id} --list")
         chosen |= found
     return {name: entries[name] for name in _with_companions(chosen, entries)}
 

@@ -14,6 +14,7 @@ from mlops_infra.addons.ml.programs.server.unused import read_list
 from mlops_infra.pod.common.removal import IS_NEEDED, Answer
 from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.snapshots.generations import all_parts
+from mlops_infra.pod.snapshots.home import with_tilde
 from mlops_infra.pod.snapshots.snapshot import FOLDER, SNAPSHOTS, FormatError, Snapshot, is_inside, own_name, shown
 
 _MOST_NAMES = 20
@@ -100,8 +101,9 @@ class _Removal:
     def _match(self, name: str, written_as: str) -> bool:
         """Returns whether an entry goes, and notes the paths that name it."""
         found = [path for path in self._paths if is_inside(name, path)]
-        # `pull` shows outputs/ at the top, but also takes the path that the program has used.
-        found += (path for path in self._paths if is_inside(path, "outputs") and is_inside(written_as, path))
+        # `pull` shows outputs/ and the home folder elsewhere, but also takes the path that the program has used.
+        moved = [path for path in self._paths if is_inside(path, "outputs") or path.startswith("~/")]
+        found += (path for path in moved if is_inside(with_tilde(written_as), path))
         self.matched.update(found)
         return bool(found) or not self._paths
 
