@@ -148,7 +148,7 @@ def test_the_number_of_programs_does_not_grow_with_the_certificates(host: Sandbo
     assert started["awk"] == 2, "for all certificates, and for the packages of a driver"
     assert started["openssl"] <= 4, "own API server, endpoint, and two questions to etcd"
     assert started["crictl"] <= 2
-    assert started["df"] == 3, "space, inodes, and all directories with data"
+    assert started["df"] == 4, "space, inodes, all directories with data, and which disks to search for large files"
     assert not {"etcdctl", "ctr"} & set(started), "they take a quarter of a second each to start"
     assert started["kubectl"] == 1, "so does kubectl, which selects the CRDs with a conversion webhook"
     assert p.conversions(cluster.hosts.masters[1]) not in probes_of(cluster, CHECKS)["m2"], "on one master only"
