@@ -30,6 +30,7 @@ from mlops_infra.client.runs.schedules import Schedule
 from mlops_infra.client.runs.submit import Submission, trials_of
 from mlops_infra.client.runs.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
 from mlops_infra.client.runs.timetable import summer_time_warning, timetable_of
+from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.client.serving import endpoints
 from mlops_infra.client.serving.endpoint_keys import Caller, Keys
 from mlops_infra.client.serving.endpoints import Endpoint
@@ -167,7 +168,7 @@ class Client:
         session, found = self.session, self._find(run)
         if found.state == "waiting" and (job := session.api("GET", f"jobs/{found.job}")):
             (found,) = runs.with_reasons(session, [job])
-        return runs.with_notes(found, runs.notes_by_run(session))
+        return runs.with_notes(found, notes_by_run(session))
 
     @explaining()
     def wait(self, run: Run | str, *, show: Callable[[str], None] | None = None, timeout: float | None = None) -> Run:

@@ -12,9 +12,10 @@ from urllib.parse import quote
 from starlette.responses import Response, StreamingResponse
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, notes_by_run
+from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import chosen_entries
+from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.snapshots.history import Saved

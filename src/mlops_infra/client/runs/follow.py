@@ -14,7 +14,8 @@ from typing import Self
 
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import SAVING_GOES_ON, Run, is_silent, notes_by_run, run_of, with_notes, with_reasons
+from mlops_infra.client.runs.runs import SAVING_GOES_ON, Run, run_of, with_notes, with_reasons
+from mlops_infra.client.runs.waiting_files import is_silent, notes_by_run
 from mlops_infra.errors import ExitCode, UnreachableError
 from mlops_infra.pod.common import log
 from mlops_infra.pod.common.contract import RESULT

@@ -13,10 +13,11 @@ from mlops_infra.client.base.login import home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.tree import root_of
 from mlops_infra.client.project.windows_files import is_mended_copy
-from mlops_infra.client.runs.runs import Run, notes_by_run
+from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import JOURNALS, chosen_entries
 from mlops_infra.client.runs.staging import prepare, progress_reporter, staging, staging_name
+from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.contract import NewerFormatError, Recipe
 from mlops_infra.pod.common.text import some_of

@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, is_silent, notes_by_run, run_in_mlflow
+from mlops_infra.client.runs.runs import Run, run_in_mlflow
+from mlops_infra.client.runs.waiting_files import is_silent, notes_by_run
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.job import PARENT_TAG
 from mlops_infra.pod.common.notes import DISCARDED, Note, ask_to_discard, write_note

@@ -7,8 +7,9 @@ from dataclasses import replace
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.remove import check_not_removed
-from mlops_infra.client.runs.runs import Run, notes_by_run, wait_until_saved
+from mlops_infra.client.runs.runs import Run, wait_until_saved
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
+from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, Earlier, Recipe
 

@@ -19,6 +19,7 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.missing_model import NOT_FOUND, missing_model_error
 from mlops_infra.client.runs.mount_failures import mount_failures
 from mlops_infra.client.runs.run_load import load_fields
+from mlops_infra.client.runs.waiting_files import is_silent, most_pressing, notes_by_run, remedy_for
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
@@ -37,13 +38,12 @@ from mlops_infra.pod.common.job import (
     is_final,
     why_stopped_as_idle,
 )
-from mlops_infra.pod.common.notes import OTHERS_FILL_DISK, Note, how_to_free_room, read_notes
+from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.text import span_text
 from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, experiment_ids, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
-from mlops_infra.pod.jobs.last_files import needs_somebody
 from mlops_infra.pod.jobs.objects import GRACE
 from mlops_infra.pod.jobs.sweep import PROGRESS
 
@@ -149,37 +149,6 @@ def _stopped_as_idle(run: Run, reason: str) -> Run:
     if run.kind == "notebook":
         remedy = f"To continue with its files: `mlops pull {run.id}`, then `mlops notebook --gpus {run.gpus}`"
     return replace(run, state="stopped", exit_code=1, reason=reason, remedy=remedy)
-
-
-def notes_by_run(session: Session) -> dict[str, list[Note]]:
-    """Returns the notes about files that wait on a node or were lost there, by the id of their run."""
-    found: dict[str, list[Note]] = {}
-    for note in read_notes(session.api):
-        found.setdefault(note.origin.id, []).append(note)
-    return found
-
-
-def most_pressing(notes: Sequence[Note]) -> Note:
-    """Returns the note about which the user can do most."""
-    return min(notes, key=lambda note: (note.is_lost, not note.lacks_room, not note.why))
-
-
-def remedy_for(note: Note) -> str:
-    """Returns what to do about files that still wait on their node."""
-    id_ = note.origin.id
-    if is_silent(note):
-        remedy = f"{note.origin.node} has stopped reporting. Ask your administrator to run `mlops-infra doctor`."
-    elif note.lacks_room:
-        remedy = f"They are saved once there is space. {how_to_free_room(note.why)}"
-        if note.has_ended and note.why != OTHERS_FILL_DISK:
-            remedy += f" `mlops rm {id_} PATH` frees an earlier checkpoint of this run."
-    elif needs_somebody(note):
-        remedy = f"Your administrator can copy them from {note.origin.node}: `mlops-infra doctor` names their pod."
-    else:
-        return "`mlops ps` lists it until they are saved."
-    if note.has_ended or is_silent(note):
-        remedy += f" To discard them: mlops rm {id_} --unsaved"
-    return remedy
 
 
 def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
@@ -410,11 +379,6 @@ def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str],
         if seconds == 2:
             say(f"waiting for {uploads[0].origin.id}: {uploads[0].text(time.time())}. {SAVING_GOES_ON}")
         time.sleep(1)
-
-
-def is_silent(note: Note) -> bool:
-    """Whether nobody renews a note any more, as when its node is down."""
-    return time.time() > note.time + GRACE
 
 
 def _noted(note: Note) -> Run:

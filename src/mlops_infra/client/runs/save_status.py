@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, most_pressing, notes_by_run, remedy_for
+from mlops_infra.client.runs.runs import Run
+from mlops_infra.client.runs.waiting_files import most_pressing, notes_by_run, remedy_for
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.notes import Note
 from mlops_infra.pod.common.text import size_text, some_of, time_text

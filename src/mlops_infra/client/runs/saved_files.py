@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from pathlib import PurePath
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, notes_by_run
+from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept, named_commits, unsaved_error
+from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, Piece, is_inside, own_name, shown_home
 
