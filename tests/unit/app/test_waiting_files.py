@@ -57,7 +57,8 @@ def test_a_node_with_files_leaves_only_with_the_flag(world, command, node, fate)
     assert world.run(world.command(command, node), allow_result_loss=True).exit_code == 0
 
 
-def test_a_reset_needs_no_note(world):
+def test_a_reset_needs_no_note(world, monkeypatch):
+    monkeypatch.setattr("mlops_infra.app.nodes.reset.new_dump", lambda *_: None)  # These hosts run no script.
     world.hosts["w1"].files[f"{FOLDER}/origin.json"] = b""
     assert "apps/run-a1-0 on w1" in refusal(world, "reset")
     assert world.run(world.command("reset"), allow_result_loss=True).exit_code == 0
