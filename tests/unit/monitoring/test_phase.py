@@ -156,11 +156,12 @@ def test_without_a_class_of_volumes_prometheus_claims_none(make: Make, context: 
     assert {"name": "data", "emptyDir": {"sizeLimit": "10Gi"}} in volumes
 
 
-def test_one_worker_has_one_alertmanager_without_a_mesh(make: Make, context: PhaseContext) -> None:
+def test_a_single_alertmanager_joins_the_one_that_it_replaces(make: Make, context: PhaseContext) -> None:
     hosts = {"masters": [{"name": "m", "address": "10.0.1.1"}], "workers": [{"name": "w", "address": "10.0.2.1"}]}
     spec = by_name(make(hosts=hosts), context)["Deployment", "alertmanager"]["spec"]
     assert spec["replicas"] == 1
-    assert "--cluster.listen-address=" in spec["template"]["spec"]["containers"][0]["args"]
+    peers = "--cluster.peer=alertmanager-peers.monitoring.svc.cluster.local:9094"
+    assert peers in spec["template"]["spec"]["containers"][0]["args"]
 
 
 def test_disabled_monitoring_is_only_removed(make: Make, context: PhaseContext) -> None:

@@ -21,7 +21,7 @@ def named(cluster, context, kind):
     return {one["metadata"]["name"]: one for one in monitoring_objects(cluster, context) if one["kind"] == kind}
 
 
-def test_each_prometheus_has_a_claim_and_only_the_first_grafana(make, context):
+def test_each_prometheus_and_each_grafana_has_a_claim(make, context):
     cluster = make(monitoring={"replicas": 2, "grafana": {"volume": "1Gi"}})
     claimed = {
         name: volume["persistentVolumeClaim"]["claimName"]
@@ -29,14 +29,15 @@ def test_each_prometheus_has_a_claim_and_only_the_first_grafana(make, context):
         for volume in one["spec"]["template"]["spec"]["volumes"]
         if "persistentVolumeClaim" in volume
     }
-    assert claimed == {name: name for name in ("prometheus", "prometheus-2", "grafana")}
+    assert claimed == {name: name for name in ("prometheus", "prometheus-2", "grafana", "grafana-2")}
     assert claimed.keys() == named(cluster, context, "PersistentVolumeClaim").keys()
 
 
 def test_with_one_node_left_the_second_pods_go_and_no_claim(make, context):
-    cluster = make(monitoring={"replicas": 2}, hosts={"masters": [{"name": "m", "address": "10.0.1.1"}]})
+    monitoring = {"replicas": 2, "grafana": {"volume": "1Gi"}}
+    cluster = make(monitoring=monitoring, hosts={"masters": [{"name": "m", "address": "10.0.1.1"}]})
     assert not {"prometheus-2", "grafana-2", "failover"} & named(cluster, context, "Deployment").keys()
-    assert "prometheus-2" in named(cluster, context, "PersistentVolumeClaim")
+    assert {"prometheus-2", "grafana-2"} <= named(cluster, context, "PersistentVolumeClaim").keys()
 
 
 @pytest.mark.parametrize("password", ["it's $ü", "x" * 100])

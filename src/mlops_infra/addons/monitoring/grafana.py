@@ -64,6 +64,9 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
         plugin = _pinned_plugin(cluster, has_login="mirror-login" in logins, has_site_ca=bool(site_ca))
     else:
         plugin = _latest_plugin(cluster)
+    # The standby's claim stays while there is only one node.
+    names = (GRAFANA, f"{GRAFANA}-2")[: cluster.monitoring.replicas]
+    claims = [claim for name in names for claim in volume_claim(cluster, name, NAMESPACE, settings.volume)]
     values = {
         "annotations": {"mlops-infra/password": mark, "mlops-infra/config": config},
         "instances": instances(cluster, GRAFANA, ["prometheus"]),
@@ -75,7 +78,7 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
         secret(GRAFANA_PASSWORD, NAMESPACE, logins),
         config_map(_PROVISIONING, NAMESPACE, files),
         *shown,
-        *volume_claim(cluster, GRAFANA, NAMESPACE, settings.volume),
+        *claims,
         *manifests("monitoring/grafana", cluster, url=url, dashboards=volume, downloads_nothing=is_pinned, **values),
         *entry_services(cluster, GRAFANA, GRAFANA, 3000, settings.node_port),
     )

@@ -56,7 +56,7 @@ class Moves:
 def own_claims(now: Situation, node: str) -> list[str]:
     """The claims of monitoring and logs on this node."""
     there = (one.full_name for one in now.claims if one.node == node)
-    return [name for name in there if name in (*LEFT_OUT, "monitoring/grafana")]
+    return [name for name in there if name in (*LEFT_OUT, "monitoring/grafana", "monitoring/grafana-2")]
 
 
 def discard_own_claims(now: Situation, node: str, platform: Platform) -> None:
