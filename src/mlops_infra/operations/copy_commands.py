@@ -46,7 +46,11 @@ REMOVE = 'read -r d; cd "$d" || exit 1; while read -r n; do case $n in */*) ;; *
 _IS_APART = (
     'there=$1; until [ -e "$there" ]; do there=$(dirname "$there"); done; disk=$(stat -c %d "$there/.") || exit 1; '
     'case $(stat -f -c %T "$there/.") in tmpfs | ramfs) echo "$1 is in memory, and not on a disk" >&2; exit 1 ;; esac; '
-    'for own in / /var/lib /var/lib/etcd "$2"; do [ ! -d "$own" ] || [ "$(stat -c %d "$own/.")" != "$disk" ] || '
+    # Two partitions or logical volumes of one disk fail together. A NAS has no disks here.
+    'disks_of() { lsblk -nrso TYPE,NAME "$(findmnt -nvfo SOURCE -T "$1/.")" 2>/dev/null | grep "^disk " | sort -u; }; '
+    'disks=$(disks_of "$there"); '
+    'for own in / /var/lib /var/lib/etcd "$2"; do [ ! -d "$own" ] || '
+    '{ [ "$(stat -c %d "$own/.")" != "$disk" ] && [ "$(disks_of "$own")" != "${disks:-none}" ]; } || '
     '{ echo "$1 is on the same disk as $own: mount its disk or NAS on $(uname -n)" >&2; exit 1; }; done'
 )
 

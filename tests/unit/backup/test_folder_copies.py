@@ -60,3 +60,28 @@ def test_a_folder_takes_and_returns_bundles_unless_it_is_on_the_disk_of_the_data
         assert store.names() == [(bundle.name, 6)]
         store_at(f"{other_disk}/new", other_disk, tmp_path).get(bundle.name, tmp_path / "fetched")
     assert (tmp_path / "fetched").read_bytes() == b"bundle"
+
+
+@pytest.mark.parametrize(("disk", "is_refused"), [("sda", True), ("sdb", False)])
+def test_another_partition_counts_only_on_another_disk(tmp_path, monkeypatch, disk, is_refused):
+    # /dev/shm stands for the partition, and these programs describe it as one.
+    programs = {
+        "stat": f'[ "$1" = -f ] && echo ext4 || exec {shutil.which("stat")} "$@"',
+        "findmnt": f"case $4 in /dev/shm/*) echo /dev/{disk}2 ;; *) echo /dev/sda1 ;; esac",
+        "lsblk": 'name=${3#/dev/}; echo "part $name"; echo "disk ${name%?}"',
+    }
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    bundle = tmp_path / "site-20270102T030405Z.tar.age"
+    bundle.write_bytes(b"bundle")
+    digest = hashlib.sha256(b"bundle").hexdigest()
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as partition:
+        store = store_at(partition, "/srv/volumes", tmp_path)
+        if is_refused:
+            with pytest.raises(InfraError, match="cannot be used"):
+                store.put(bundle, digest)
+        else:
+            store.put(bundle, digest)
+            assert store.names() == [(bundle.name, 6)]
