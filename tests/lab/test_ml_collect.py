@@ -78,7 +78,7 @@ def test_what_is_deleted_after_the_plan_stays(lab, ada, does):
 
 
 def test_an_endpoint_and_a_schedule_keep_what_they_name(lab, does):
-    bob = Member.logged_in(lab, "bob")  # Members of a team cannot delete experiments.
+    bob = Member.logged_in(lab, "bob", "operator", "--team", "vision")
     bob.write("index.html", "served")
     of_run, of_model = does(bob, "unregistered")
     server = ("--port=8000", "--", "python", "-m", "http.server")
@@ -88,8 +88,8 @@ def test_an_endpoint_and_a_schedule_keep_what_they_name(lab, does):
         does(bob, "delete_experiment", "mlops-endpoints")
         lab.json("ml", "collect", "--yes")
         assert does(bob, "loads", of_run, of_model) == [True, True]
-        lab.kubectl("-n apps delete pods -l app.kubernetes.io/name=serve-shop")
-        lab.kubectl("-n apps wait pods -l app.kubernetes.io/name=serve-shop --for=condition=Ready --timeout=120s")
+        lab.kubectl("-n vision delete pods -l app.kubernetes.io/name=serve-shop")
+        lab.kubectl("-n vision wait pods -l app.kubernetes.io/name=serve-shop --for=condition=Ready --timeout=120s")
     finally:
         for name in ("shop", "score"):
             bob("stop", name, "--yes", rc=None)

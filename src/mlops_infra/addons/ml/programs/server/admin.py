@@ -18,9 +18,10 @@ KINDS = ("experiment", "registered_model", "prompt")
 OPERATOR = dict.fromkeys(KINDS, "MANAGE")
 TEAM_ROLES = {
     "viewer": dict.fromkeys((*KINDS, "scorer"), "READ"),
-    "operator": OPERATOR | {"scorer": "READ", "workspace": "USE"},
+    "operator": OPERATOR | {"scorer": "MANAGE", "workspace": "USE"},
 }
-"""USE allows new experiments and models. With MANAGE on its workspace a member could create users."""
+"""USE allows new experiments and models. With MANAGE on its workspace a member could create users.
+MLflow lets only those delete an experiment who may also delete its scorers."""
 LOCK = 7_102_026
 """Any number that all replicas agree on."""
 
@@ -79,8 +80,19 @@ def prepare() -> None:
             for name, rights in roles.items():
                 key = (f"mlops-infra-{name}", workspace)
                 role = present.get(key) or store.create_role(*key)
-                for kind in rights.keys() - {granted.resource_type for granted in store.list_role_permissions(role.id)}:
-                    store.add_role_permission(role.id, kind, "*", rights[kind])
+                _set_rights(store, role.id, rights)
+
+
+def _set_rights(store: Any, role: int, rights: dict[str, str]) -> None:
+    """Gives a role these rights to all objects of each kind."""
+    granted = {
+        right.resource_type: right for right in store.list_role_permissions(role) if right.resource_pattern == "*"
+    }
+    for kind, permission in rights.items():
+        if kind not in granted:
+            store.add_role_permission(role, kind, "*", permission)
+        elif granted[kind].permission != permission:
+            store.update_role_permission(granted[kind].id, permission)
 
 
 def smoke() -> None:
