@@ -29,6 +29,9 @@ from mlops_infra.phases.running_versions import (
 
 __all__ = ["as_running"]
 
+_UPGRADED_BY_UP = ("mlflow",)
+"""The components that get a newer version from `up` itself. It dumps MLflow's database first."""
+
 
 def as_running(
     context: SiteContext, seen: Observation, upgrade: Collection[str] = (), runtimes: Mapping[str, Facts] | None = None
@@ -44,7 +47,7 @@ def as_running(
     # Kubernetes is the first: others follow it.
     for name, version in _versions(seen, runtimes or {}).items():
         wanted = getattr(context.cluster.versions, name)
-        if name in managed and name not in upgrade and is_older(version, wanted):
+        if name in managed and name not in (*upgrade, *_UPGRADED_BY_UP) and is_older(version, wanted):
             found.append(pending_upgrade(name, wanted, version))
             context = context.with_version(name, version)
     if (held := _not_upgraded(context, seen.api)) is not None:

@@ -29,7 +29,8 @@ __all__ = [
 WORKLOADS = {name: workload for addon in addons() for name, workload in addon.workloads.items()}
 """By the names in `versions`: the workload whose first container has that version as its image's tag."""
 CONTAINERD = Package("containerd.io")
-_VERSION = re.compile(r"[:/]v?(\d+\.\d+\.\d+)(?:@|$)")
+_VERSION = re.compile(r"[:/]v?(\d+\.\d+\.\d+)(?:-full)?(?:@|$)")
+"""The version in an image's tag. That of MLflow ends in `-full`."""
 
 
 def version_probes() -> frozenset[Probe[Any]]:

@@ -41,7 +41,7 @@ from mlops_infra.engine.run import Engine
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.phases.backup import RECIPIENTS, backup_phase
 from mlops_infra.phases.record import DIRECTORY, record_phase
-from mlops_infra.phases.running_versions import CONTAINERD, WORKLOADS
+from mlops_infra.phases.running_versions import CONTAINERD, WORKLOADS, running_versions
 from mlops_infra.resources import ApiObjects, File, Packages
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.facts import scripted
@@ -635,6 +635,11 @@ def test_init_keeps_the_state_out_of_git(tmp_path):
 
 
 # ---- downgrades ------------------------------------------------------------------------------------------------------
+
+
+def test_the_running_version_of_mlflow_is_read_from_its_tag():
+    running = {"spec": {"template": {"spec": {"containers": [{"image": "ghcr.io/mlflow/mlflow:v3.19.1-full"}]}}}}
+    assert running_versions(Facts({WORKLOADS["mlflow"]: running})) == {"mlflow": "3.19.1"}
 
 
 def test_nothing_is_downgraded_unless_the_option_names_it(world):
