@@ -10,7 +10,13 @@ from mlops_infra.render import render
 __all__ = ["COPIER", "copier_pod", "copy_script"]
 
 COPIER = "copier"
-_COPY = "refuse_odd_keys old: /tmp/keys\nrclone sync --metadata old: new:"
+_COPY = """\
+refuse_odd_keys old: /tmp/keys
+rclone sync --metadata --no-update-modtime old: new:
+RCLONE_CONFIG_OLD_SERVER_SIDE_ENCRYPTION=aws:kms \\
+  rclone copy --metadata --no-update-modtime --update --use-server-modtime old: new:"""
+"""Setting the time of an object would drop its headers. `copy` takes what was uploaded after its copy, because `sync`
+misses new metadata of the same bytes. The setting encrypts nothing: it keeps rclone from going by equal ETags."""
 _CHECK = "rclone check --download old: new:"
 _COMPARE = f"""\
 {_CHECK} --differ /tmp/differ && exit
