@@ -19,6 +19,7 @@ _REASONS = {
     "too-long": "its key has more than 255 bytes between two slashes, or more than 3,072 in all",
     "null-byte": "its key has the byte 0",
     "skipped": "the store lists it, but rclone has not copied it",
+    "no-metadata": "its content is saved, but the store has not told its content type and metadata",
     "changing": "its run has replaced these packs faster than they were copied",
 }
 _SHOWN_AS = re.compile(r"‛(.)|([␀-␟])|␡|(?<![^/])．{1,2}(?![^/])")

@@ -1,6 +1,7 @@
 """The keeper and the dump's script with real instances of Garage on loopback. Only the Kubernetes API is a stand-in."""
 
 import base64
+import gzip
 import hashlib
 import json
 import os
@@ -354,14 +355,14 @@ class Dump:
         self.store.set_up()
         until(self.store.is_whole)
 
-    def copy(self):
-        """The script of a migration, from the store into a directory."""
+    def copy(self, *, between_buckets=False):
+        """The script of a migration, from the store into a directory, or from `datasets` into `mlflow`."""
         old = {"TYPE": "s3", "PROVIDER": "Other", "ENV_AUTH": "true", "REGION": "us-east-1", "LIST_VERSION": "2"}
         old |= {"LIST_URL_ENCODE": "true", "ENDPOINT": f"http://{self.store.network}.1:8333"}
-        script = "set -e\n" + copy_script(compares=True).replace("/tmp/", f"{self.tools}/").replace(
-            "new:", f"{self.tools}/new"
-        )
-        return self.run(script, **{f"RCLONE_CONFIG_OLD_{name}": value for name, value in old.items()})
+        ends = "old:datasets new:mlflow" if between_buckets else f"old: {self.tools}/new"
+        script = "set -e\n" + copy_script(compares=True).replace("/tmp/", f"{self.tools}/").replace("old: new:", ends)
+        settings = {f"RCLONE_CONFIG_{end}_{name}": value for end in ("OLD", "NEW") for name, value in old.items()}
+        return self.run(script, **settings)
 
     def run(self, script, *words, **more):
         (self.tools / "calls").write_text("")
@@ -512,6 +513,97 @@ def test_no_key_fails_a_dump_and_each_is_either_restored_or_named(store):
     assert script.set_up(is_restoring=True) == ["load-objects", "use"]
     assert contents(s3) == {key: key.encode() for key in RARE_KEYS}
     assert script("save").returncode == 0 and script.left_out() == {}
+
+
+HEADERS = {
+    "ContentType": "text/csv; charset=utf-8",
+    "ContentEncoding": "gzip",
+    "ContentDisposition": 'attachment; filename="a, b.csv"',
+    "ContentLanguage": "de",
+    "CacheControl": "max-age=60",
+}
+PACKED = gzip.compress(b"a,b\n" * 1000)
+
+
+def put_described(s3, key, note):
+    """Stores an object with metadata like that of s3fs, and returns what `described` must say of it."""
+    metadata = {"mode": "0", "uid": "1", "mtime": "1700000000", "note": note, "text": '"btime":"\\", $(x) %s <&>'}
+    s3.put_object(Bucket="datasets", Key=key, Body=PACKED, Metadata=metadata, **HEADERS)
+    return HEADERS | {"Metadata": metadata, "Body": PACKED}
+
+
+def described(s3, key, bucket="datasets"):
+    found = s3.get_object(Bucket=bucket, Key=key)
+    return {name: found.get(name) for name in (*HEADERS, "Metadata")} | {"Body": found["Body"].read()}
+
+
+def test_objects_keep_their_headers_and_metadata_also_if_an_earlier_release_has_copied_them(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    keys = (*RARE_KEYS, '"<&>",', "\\u0026\\\\", "\u2028\u2029", "two  spaces")
+    wanted = {key: put_described(s3, key, str(number)) for number, key in enumerate(keys)}
+    assert script("save").returncode == 0
+    shutil.rmtree(script.directory / "metadata", ignore_errors=True)
+    assert script("save").returncode == 0
+    wanted["kept"] = put_described(s3, "kept", "only this has changed")
+    assert script("save").returncode == 0 and script.left_out() == {}
+    assert script.files("datasets") == dict.fromkeys(keys, PACKED)
+    file = (script.directory / "objects/datasets/kept").stat()
+    assert file.st_mode & 0o600 == 0o600 and file.st_uid == os.getuid() and file.st_mtime != 1700000000
+    assert script("save").returncode == 0
+    assert not [call for call in script.commands if "--files-from-raw" in call], "nothing has changed"
+
+    script.lose_store()
+    for _ in range(2):
+        done = script("load-objects")
+        assert (done.returncode, done.stderr) == (0, "")
+        assert {key: described(s3, key) for key in keys} == wanted
+
+
+def test_odd_metadata_fails_neither_a_dump_nor_its_load(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    wanted = put_described(s3, "usual", "1")
+    odd = {"large": "x" * 7000, "mtime": "yesterday", "uid": "nobody", "empty": "", "name": "Größe", "gap": "a  b"}
+    for name, value in odd.items():
+        form = s3.generate_presigned_post(
+            "datasets", name, {f"x-amz-meta-{name}": value}, [{f"x-amz-meta-{name}": value}]
+        )
+        fields = {**form["fields"], "file": ("f", b"1")}
+        assert urllib3.PoolManager().request("POST", form["url"], fields=fields).status < 300
+    assert script("save").returncode == 0 and script.left_out() == {}
+    script.lose_store()
+    done = script("load-objects")
+    # Garage refuses the signature of a header with two spaces in a row.
+    assert "gap" in done.stderr and "They are loaded without it" in done.stderr
+    assert done.returncode == 0 and described(s3, "usual") == wanted
+    assert contents(s3) == dict.fromkeys(odd, b"1") | {"usual": PACKED}
+    assert described(s3, "large")["Metadata"]["large"] == odd["large"]
+
+
+def test_an_object_whose_metadata_is_not_told_is_named_and_asked_again(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    put_described(s3, "table", "1")
+    rclone = script.tools / "rclone"
+    working = rclone.read_text()
+    # What rclone prints after a failed request.
+    silent = "case $* in *pstM*) printf 'table\\0371\\0371\\037{}\\n'; exit ;; esac\nexec "
+    rclone.write_text(working.replace("exec ", silent))
+    assert script("save").returncode == 0 and script.left_out() == {"datasets/table": "no-metadata"}
+    rclone.write_text(working)
+    assert script("save").returncode == 0 and script.left_out() == {}
+    assert "max-age=60" in (script.directory / "metadata/datasets").read_text()
+
+
+def test_a_migration_keeps_headers_and_metadata_also_if_they_change_between_its_passes(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    for note in ("first", "second"):
+        wanted = put_described(s3, "table", note)
+        assert script.copy(between_buckets=True).returncode == 0
+        found = described(s3, "table", "mlflow")
+        del found["Metadata"]["btime"]
+        assert found == wanted
 
 
 def test_random_keys_are_either_saved_or_named(store):
