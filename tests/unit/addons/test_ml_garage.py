@@ -565,6 +565,7 @@ def test_odd_metadata_fails_neither_a_dump_nor_its_load(store):
     script.set_up()
     wanted = put_described(s3, "usual", "1")
     odd = {"large": "x" * 7000, "mtime": "yesterday", "uid": "nobody", "empty": "", "name": "Größe", "gap": "a  b"}
+    odd["md5chksum"] = "A" * 22 + "=="
     for name, value in odd.items():
         form = s3.generate_presigned_post(
             "datasets", name, {f"x-amz-meta-{name}": value}, [{f"x-amz-meta-{name}": value}]
