@@ -1,0 +1,79 @@
+"""What a running platform gets for a key that cluster.yaml omits, where that key's default has changed.
+
+The defaults themselves are in the sections. Values in these tables are written as in cluster.yaml.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from mlops_infra.model.cluster import Cluster
+
+__all__ = ["ARRIVING", "KEPT", "Arriving", "Kept"]
+
+
+def _always(_: Cluster) -> bool:
+    return True
+
+
+@dataclass(frozen=True, slots=True)
+class Arriving:
+    """A default that closes a leak or prevents a loss. A running platform gets it with its next `up`."""
+
+    key: str
+    change: str
+    """What changes, as the plan says it."""
+    declined_by: Any = False
+    """The value that declines it."""
+    applies: Callable[[Cluster], bool] = _always
+    """Whether it changes anything on this platform."""
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """A key that stays as it runs while cluster.yaml omits it. Only a new platform gets its default."""
+
+    key: str
+    earlier: Any
+    """What release 0.5 and earlier ones had without the key, or a function of the applied cluster that returns it."""
+    applies: Callable[[Cluster], bool] = _always
+    """Whether the platform has the part that the key is for. A part that is added later gets the default."""
+
+
+ARRIVING: tuple[Arriving, ...] = (
+    Arriving(
+        "access.confine_pods",
+        "users' pods are kept off the masters, and get no priority of the system",
+        applies=lambda cluster: bool(cluster.user_namespaces) and not cluster.is_adopted,
+    ),
+    Arriving(
+        "kubelet.protect_platform",
+        "a node that is short of memory or disk space evicts other pods before those of the platform",
+    ),
+    Arriving(
+        "monitoring.login.enabled",
+        "Prometheus and Alertmanager ask for a login",
+        applies=lambda cluster: cluster.has_monitoring,
+    ),
+    Arriving(
+        "monitoring.grafana.volume",
+        "Grafana keeps its dashboards and users on a volume",
+        declined_by=None,
+        applies=lambda cluster: cluster.has_monitoring,
+    ),
+    Arriving("backup.schedule.enabled", "the masters back up etcd every night"),
+)
+
+KEPT: tuple[Kept, ...] = (
+    Kept("ingress.controller", "nginx"),
+    Kept("network.backend", "vxlan"),
+    Kept("security.encrypt_secrets", earlier=False),
+    Kept("logging.store", "none"),
+    Kept("monitoring.replicas", 1, lambda cluster: cluster.has_monitoring),
+    Kept("containerd.max_open_files", None),
+    Kept("ml.idle_gpus", None, lambda cluster: cluster.ml.queue),
+    Kept("ml.fair_between_people", earlier=False, applies=lambda cluster: cluster.ml.queue),
+    Kept("ml.quotas_count_artifacts", earlier=False, applies=lambda cluster: cluster.ml.has_stores),
+)
