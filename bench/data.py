@@ -41,7 +41,7 @@ def main() -> int:
         tempfile.TemporaryDirectory() as folder,
         ml_platform(Path(folder), hosts={"workers": HOSTS["workers"][:1]}, **settings) as lab,
     ):
-        lab("mirror", "build", "--with", "ml-backup", timeout=3000)
+        lab("--lab", "mirror", "build", "--with", "ml-backup", timeout=3000)
         ada = Member.logged_in(lab, "bench")
         image = f"--image={addon_images('ml', Versions())['rclone']}"
 

@@ -63,7 +63,7 @@ def install(lab: Lab, store: str) -> None:
         document["monitoring"]["enabled"] = False  # with it, two slow cores have no time left to measure
 
     lab.rewrite(change)
-    lab.product("mirror", "build")
+    lab.product("--lab", "mirror", "build")
     lab.ensure_platform()
 
 

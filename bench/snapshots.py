@@ -130,7 +130,7 @@ def main() -> int:
     settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}}
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
         if not running_lab():
-            lab("mirror", "build", "--with", "ml-backup", timeout=3000)
+            lab("--lab", "mirror", "build", "--with", "ml-backup", timeout=3000)
         ada = replace(Member.logged_in(lab, "bench"), folder=Path(folder, "project"))
         ada.folder.mkdir()
         parts = {

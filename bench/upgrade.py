@@ -63,7 +63,7 @@ def main() -> int:
     with bench_lab() as lab:
         lab.rewrite(only_ingress)
         for version in UPGRADES[: UPGRADES.index(to) + 1]:
-            lab.product("mirror", "build", "--kubernetes", version)
+            lab.product("--lab", "mirror", "build", "--kubernetes", version)
         prepared(lab)
         with Load(lab, lab.twin.host(LB).address) as load:
             for stop in stops:

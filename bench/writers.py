@@ -146,7 +146,7 @@ def main(mebibytes: int = 256) -> int:
     settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}}
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
         if not running_lab():
-            lab("mirror", "build", "--with", "ml-backup", timeout=3000)
+            lab("--lab", "mirror", "build", "--with", "ml-backup", timeout=3000)
         ada = Member.logged_in(lab, "bench")
         runs = start_writers(ada, mebibytes)
         try:

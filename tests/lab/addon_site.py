@@ -59,7 +59,7 @@ def small_platform(directory):
 @contextmanager
 def chart_servers(lab, directory):
     """`shop` in a repository on port 8879, `operator` in a registry on port 5001."""
-    lab("mirror", "build", "--with", "helm", timeout=1500)
+    lab("--lab", "mirror", "build", "--with", "helm", timeout=1500)
     inside, helm = ["ip", "netns", "exec", f"lab{lab.instance}-net"], directory / "helm"
     shutil.copyfile(default_directory() / "files" / HELM_FROM_CONDA.mirror_path, helm)
     helm.chmod(0o755)

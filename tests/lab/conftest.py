@@ -81,7 +81,7 @@ def seven_hosts(tmp_path_factory: pytest.TempPathFactory, request: pytest.Fixtur
         all_the_way = any("newest" in item.name for item in upgrades)
         # Now, and not in these tests: beside a whole platform the build takes three times as long.
         for version in UPGRADES if all_the_way else UPGRADES[: len(upgrades)]:
-            lab("mirror", "build", "--kubernetes", version, timeout=3000)
+            lab("--lab", "mirror", "build", "--kubernetes", version, timeout=3000)
         verbose_sshd(lab)
         yield lab
     finally:

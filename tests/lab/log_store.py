@@ -51,7 +51,7 @@ def logging_with(lab: PlatformLab, *, audit: bool = True, **settings: Any) -> It
     changed = re.sub(r"(?m)^logging:.*\n(  .*\n)*", f"logging: {json.dumps(settings)}\n", before)
     lab.config.write_text(changed.replace("  audit: false", f"  audit: {json.dumps(audit)}"))
     try:
-        lab("mirror", "build", timeout=3000)
+        lab("--lab", "mirror", "build", timeout=3000)
         lab.up()
         yield lab
     finally:

@@ -54,7 +54,7 @@ def ml_platform(directory, program=None, write=with_defaults, mirrored=("seaweed
     configure(lab.config, **changes)
     if program and mirrored:
         # An earlier release cannot add to a mirror that has today's components.
-        lab("mirror", "build", *(f"--with={name}" for name in mirrored), timeout=3000)
+        lab("--lab", "mirror", "build", *(f"--with={name}" for name in mirrored), timeout=3000)
     try:
         lab("lab", "up", "--install", "--yes", timeout=5000)
         if program:

@@ -20,7 +20,7 @@ PASSWORD = "it's a pass=word"
 def site_stores(lab):
     """Yields the keys of `ml` for them, and a function that counts MLflow's runs in that database."""
     home, programs = Path(tempfile.mkdtemp()), max(Path("/usr/lib/postgresql").glob("*/bin"))
-    lab("mirror", "build", "--with", "seaweedfs", timeout=3000)
+    lab("--lab", "mirror", "build", "--with", "seaweedfs", timeout=3000)
     weed = MirrorLayout(default_directory()).products.newest("weed") / "weed"
     inside, owner = ["ip", "netns", "exec", f"lab{lab.instance}-net"], ["setpriv", "--reuid=nobody"]
 

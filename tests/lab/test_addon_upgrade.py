@@ -47,7 +47,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 def small(can_have_a_lab, tmp_path_factory):
     lab = PlatformLab(tmp_path_factory.mktemp("addons") / "cluster.yaml", free_instance("a"))
     lab.config.write_text(CONFIG)
-    lab("mirror", "build", "--addons", timeout=3000)
+    lab("--lab", "mirror", "build", "--addons", timeout=3000)
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)
         lab.up()

@@ -248,7 +248,8 @@ data: {copy: {{ $token.word | b64dec }} }
 def test_a_mirror_gets_the_charts_and_replaces_their_repositories(lab):
     inside, kept = ["ip", "netns", "exec", f"lab{lab.instance}-net"], default_directory() / "files/charts"
     try:
-        subprocess.run([*inside, sys.executable, "-c", MAIN, "mirror", "build"], env=lab.environment, check=True)
+        build = [sys.executable, "-c", MAIN, "--lab", "mirror", "build"]
+        subprocess.run([*inside, *build], env=lab.environment, check=True)
         assert {file.name for file in kept.rglob("*.tgz")} == {"shop-1.0.0.tgz", "operator-1.0.0.tgz"}
         shutil.rmtree(CACHE)
         write(lab, {"chart-word": "wrong"})

@@ -50,7 +50,7 @@ def no_request_is_lost(lab):
 def up(lab, **changes):
     configure(lab.config, **changes)
     if "controller" in changes.get("ingress", ()):
-        lab("mirror", "build", timeout=1500)
+        lab("--lab", "mirror", "build", timeout=1500)
     with no_request_is_lost(lab):
         lab.json("up", "--yes", "--no-smoke", timeout=900)
     assert lab.json("plan")["empty"]
@@ -152,7 +152,7 @@ def test_the_log_store_gets_a_name(site):
     configure(site.config, monitoring={"enabled": False})
     site.json("up", "--yes", "--no-smoke", "--allow-data-loss")
     configure(site.config, logging={"store": "victorialogs"})
-    site("mirror", "build", timeout=1500)
+    site("--lab", "mirror", "build", timeout=1500)
     up(site)
     url, login = f"https://logs.{DOMAIN}/select/vmui/", site.json("logging", "password")
     wait_for(lambda: fetch(site, url, "-k", through=LB)[0] == 401, 60, 2)

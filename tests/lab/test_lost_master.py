@@ -18,7 +18,7 @@ pytestmark = [
 @pytest.fixture
 def platform(minimal):
     overlay = minimal.state / "overlay.yaml"
-    minimal("mirror", "build", "--kubernetes", UPGRADES[0], timeout=3000)
+    minimal("--lab", "mirror", "build", "--kubernetes", UPGRADES[0], timeout=3000)
     before = overlay.read_text()
     minimal.up()
     yield minimal

@@ -57,7 +57,7 @@ def test_two_workers_train_together(lab):
 
 def test_a_third_worker_brings_copies_after_a_migration(lab, ada):
     configure(lab.config, hosts={"workers": WORKERS})
-    lab("mirror", "build", "--with", "ml-backup", timeout=3000)  # A migration copies with rclone.
+    lab("--lab", "mirror", "build", "--with", "ml-backup", timeout=3000)  # A migration copies with rclone.
     lab("lab", "up", "--yes", timeout=900)
     up(lab)
     wait_until_healthy(lab)
@@ -71,7 +71,7 @@ def test_a_third_worker_brings_copies_after_a_migration(lab, ada):
 
 def test_an_upgrade_passes_all_nodes(lab, ada):
     """The step to 1.34 would pass 1.33.13, which must be compiled."""
-    lab("mirror", "build", "--kubernetes", "1.33.4", timeout=3000)
+    lab("--lab", "mirror", "build", "--kubernetes", "1.33.4", timeout=3000)
     lab.json("upgrade", "apply", "--to", "1.33.4", "--yes", timeout=3000)
     wait_until_healthy(lab)
     assert ada.does("write", "upgraded") and ada.does("lost", lab.config.with_name("written.json")) == []

@@ -65,7 +65,7 @@ def test_up_leaves_the_database_running_and_names_the_step(lab, ada):
 
 
 def test_the_step_restarts_all_instances_with_the_new_operator(lab, ada):
-    lab("mirror", "build", "--addons", timeout=3000)
+    lab("--lab", "mirror", "build", "--addons", timeout=3000)
     lab("--lab", *STEP.split()[1:], "--yes", timeout=1500)
     assert [image.rpartition(":")[2] for image in instances(lab).values()] == ["1.31.0"] * 3
     assert STEP not in lab.run("--lab", "validate").stderr

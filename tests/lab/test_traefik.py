@@ -130,7 +130,7 @@ def test_the_mirror_brings_it_once_cluster_yaml_names_it(served: PlatformLab) ->
     answers_everywhere(served)
     choose(served, "nginx", "traefik")
     try:
-        built = json.loads(served("--json", "mirror", "build", timeout=4000))
+        built = json.loads(served("--lab", "--json", "mirror", "build", timeout=4000))
     finally:
         choose(served, "traefik", "nginx")
     assert any(image.startswith("docker.io/library/traefik:v") for image in built["images"])

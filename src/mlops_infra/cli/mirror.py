@@ -37,7 +37,10 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     ctx: typer.Context,
     directory: Path | None = _DIRECTORY,
     source: From = typer.Option(
-        From.AUTO, "--from", help="upstream: public repositories; source: Go modules; auto: what is reachable."
+        From.AUTO,
+        "--from",
+        help="upstream: public repositories; source: Go modules and stand-ins, not for production; "
+        "auto: upstream, but with --lab what is reachable.",
     ),
     homes: list[str] = typer.Option(
         [], "--home", metavar="PUBLIC=URL", help="Fetch what starts with this public URL from another one."
@@ -82,6 +85,9 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     cluster = load_for_mirror(options.config) if options.config.exists() else None
     plan = (MirrorPlan.of(cluster) if cluster else MirrorPlan()).with_components(*extra)
     directory = directory or default_directory()
+    if source is From.AUTO and not options.lab:
+        # A mirror from source has stand-ins, which a site must never get because of a failed connection.
+        source = From.UPSTREAM
     if releases:
         plan = plan.for_releases(*releases)
     elif source is not From.SOURCE:

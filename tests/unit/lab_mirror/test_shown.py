@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
+from mlops_infra.builds import mirror as building
 from mlops_infra.cli.main import run
 from mlops_infra.mirror import MirrorFacts, MirrorServer
 from mlops_infra.model.sections.mirrors import Mirrors
@@ -63,6 +64,24 @@ def test_a_home_without_an_address_is_a_usage_error(tmp_path: Path, capsys: pyte
     line = ["mirror", "build", str(tmp_path), "--home", "https://registry.k8s.io", "-c", str(tmp_path / "none.yaml")]
     assert run(line) == 64
     assert "PUBLIC=URL" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [((), "upstream"), (("--from=auto",), "upstream"), (("--from=source",), "source"), (("--lab",), "source")],
+)
+def test_only_the_lab_falls_back_to_stand_ins(tmp_path, monkeypatch, words, expected):
+    origins = []
+
+    def fill(directory, _plan, origin, _say):
+        origins.append(origin.name)
+        return facts(directory)
+
+    monkeypatch.setattr(building, "usable_source", lambda: "source")
+    monkeypatch.setattr(building, "fill_mirror", fill)
+    monkeypatch.setattr("mlops_infra.mirror.facts_of", facts)
+    assert run(["mirror", "build", str(tmp_path), "-c", str(tmp_path / "none.yaml"), *words]) == 0
+    assert origins == [expected]
 
 
 def test_the_workbench_is_pointed_only_at_what_the_mirror_has(tmp_path: Path) -> None:
