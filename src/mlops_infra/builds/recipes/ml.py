@@ -8,6 +8,7 @@ from pathlib import Path
 from mlops_infra.builds.addon_images import AddonImages
 from mlops_infra.builds.conda import program_from_conda
 from mlops_infra.builds.golang import GoProgram
+from mlops_infra.builds.haproxy import haproxy_layer
 from mlops_infra.builds.prebuilt import CONDA_GARAGE
 from mlops_infra.builds.python_image import python_image, with_packages
 from mlops_infra.builds.recipes import AddonRecipe
@@ -57,6 +58,9 @@ def _images(maker: AddonImages, part: str) -> Iterator[Image]:
             yield Image(reference, (*image.layers, link))
         elif purpose == "registry":
             yield maker.bare(reference, "distribution", "registry", "/bin/registry")
+        elif purpose == "gateway":
+            maker.say(f"image {reference} (Debian's program)")
+            yield Image(reference, (haproxy_layer(maker.cache, maker.say),))
         elif purpose == "postgres":
             yield _postgres(maker, reference)
         elif purpose == "garage":
