@@ -111,6 +111,8 @@ class Releases:
     """The version for new files: the newest that every part supports."""
     together: Mapping[str, Mapping[str, str]]
     """Versions of other components from a minor release of Kubernetes on, where they differ from the defaults."""
+    earlier_defaults: Mapping[str, str]
+    """The versions that releases 0.3 to 0.5 installed for a file that names none."""
     etcd: Mapping[str, str]
     """Images of etcd that replace kubeadm's own, by the minor release of Kubernetes from which they are used."""
     companions: Mapping[str, Companions]
@@ -181,6 +183,7 @@ def releases() -> Releases:
         upgrade_to=kubernetes["upgrade_to"],
         newest_platform=kubernetes["newest_platform"],
         together=kubernetes["together"],
+        earlier_defaults=data["earlier_defaults"],
         etcd=kubernetes["etcd"],
         companions={v: Companions(**images) for v, images in kubernetes["companions"].items()},
         kubeadm_gates={m: tuple(gates) for m, gates in kubernetes["kubeadm_gates"].items()},
