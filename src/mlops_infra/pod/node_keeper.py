@@ -1,6 +1,6 @@
 """The node keeper: it prunes the caches of all namespaces, and saves the results that runs had to leave on its node.
 
-It also keeps new runs away from a short disk, and frees the pods of other nodes that are lost.
+It also keeps new runs away from a short disk.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from mlops_infra.pod.watchdogs.reserve import ReserveWatch
 _LOGINS = Path("/etc/mlops/logins")
 _WATCHED_EVERY, _MEASURED_EVERY = 2, 300
 _PUBLISHED_EVERY = 30
+_IMAGES_READ_EVERY = 10
 _UPLOADS_AT_ONCE = 4
 _SHORTEST_REST, _LONGEST_REST = 10, 60
 """Seconds between two measurements while the disk stays full."""
@@ -184,19 +185,6 @@ def save_results(namespace: str, runs: Path, cache: Path) -> None:
     repeat(f"{namespace}: saving results", spools.save, _WATCHED_EVERY)
 
 
-def watch_other_nodes(namespaces: list[str], labels: list[str]) -> None:
-    """Runs for as long as the pod does."""
-    from mlops_infra.pod.common.api import Api
-    from mlops_infra.pod.watchdogs.lost_nodes import LostNodes
-
-    nodes = LostNodes(Api(), list(map(Api, namespaces)), labels, say)
-    troubles = Troubles()
-    while True:
-        with troubles.survived("freeing the pods of lost nodes"):
-            nodes.free_pods()
-        time.sleep(nodes.pause())
-
-
 def publish_state(settings: Json) -> None:
     """Runs for as long as the pod does."""
     from mlops_infra.pod.common.api import Api
@@ -206,11 +194,11 @@ def publish_state(settings: Json) -> None:
     node = os.environ["NODE"]
     apis = [Api(namespace) for namespace in settings["runs"]]
     folders = [Path(folder) for folder in settings["runs"].values()]
-    images = NeededImages(apis, node, settings["pod_labels"], Path(settings["reports"], "images"))
+    images = NeededImages(Api(settings["namespace"]), node, Path(settings["reports"], "images"))
     metrics = NodeMetrics(apis, node, folders)
     MetricsServer(settings["metrics_port"], metrics.page).serve_in_background()
-    for name, work in (("listing needed images", images.update), ("reading the notes", metrics.read_waiting)):
-        Thread(target=repeat, args=(name, work, _PUBLISHED_EVERY), daemon=True).start()
+    Thread(target=repeat, args=("listing needed images", images.update, _IMAGES_READ_EVERY), daemon=True).start()
+    Thread(target=repeat, args=("reading the notes", metrics.read_waiting, _PUBLISHED_EVERY), daemon=True).start()
     repeat("labelling the node", ShortDiskLabel(Api(), node, folders, say).update, _WATCHED_EVERY)
 
 
@@ -232,7 +220,6 @@ def main() -> None:
     for namespace, cache in caches.items():
         job = (f"{namespace}: saving results", partial(save_results, namespace, runs[namespace], cache), _WATCHED_EVERY)
         Thread(target=repeat, args=job, daemon=True).start()
-    Thread(target=watch_other_nodes, args=(list(caches), settings["pod_labels"]), daemon=True).start()
     job = ("publishing the node's state", partial(publish_state, settings), _PUBLISHED_EVERY)
     Thread(target=repeat, args=job, daemon=True).start()
     watch = CacheWatch(caches, runs, settings["cache_size"], Path(settings["reports"], "caches.json"))

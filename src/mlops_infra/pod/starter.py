@@ -18,6 +18,7 @@ from mlops_infra.pod.common.job import (
     PARENT,
     SCHEDULE,
     SCHEDULE_TAG,
+    STARTS,
     TIMED_OUT,
     RunError,
     exit_code_of,
@@ -36,7 +37,6 @@ from mlops_infra.pod.jobs.retention import CRON_JOB_TAG, SUCCESS_TAG, remove_out
 from mlops_infra.pod.jobs.schedule import (
     BY_HAND,
     HAS_STARTED,
-    STARTS,
     age_order,
     cron_job_name,
     order_in,

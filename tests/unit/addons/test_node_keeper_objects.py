@@ -51,11 +51,6 @@ def test_it_mounts_the_cache_of_each_namespace_where_its_settings_say():
     assert max(map(len, on_host)) <= 63 and "mlops_infra.pod.node_keeper.py" in files
 
 
-def test_it_frees_the_lost_pods_of_runs_schedules_and_endpoints():
-    settings = json.loads(objects(stores())["ConfigMap", "mlops-ml", "node-keeper"]["data"]["settings.json"])
-    assert settings["pod_labels"] == ["mlops/id", "mlops/starts", "mlops/endpoint"]
-
-
 def test_only_other_logins_or_teams_replace_its_pods():
     assert pod_of(stores()) == pod_of(stores(workers=4))
     assert pod_of(stores(root="b")) != pod_of(stores()) != pod_of(stores(teams=()))
@@ -109,8 +104,7 @@ def test_runs_and_the_keeper_note_unsaved_results_and_up_leaves_these_alone(name
     made = objects(stores())
     wanted = made["ConfigMap", namespace, "mlops-unsaved"]
     assert "data" not in wanted and differences(wanted, wanted | {"data": {"run-a-0": "{}"}}) == []
-    rule, for_lost_pods = made["Role", namespace, "mlops-node-keeper"]["rules"]
-    assert (for_lost_pods["resources"], for_lost_pods["verbs"]) == (["pods"], ["list", "delete"])
+    (rule,) = made["Role", namespace, "mlops-node-keeper"]["rules"]
     assert (rule["resourceNames"], rule["verbs"]) == (["mlops-unsaved"], ["get", "patch"])
     assert rule in made["Role", namespace, "mlops-run"]["rules"]
     assert made["RoleBinding", namespace, "mlops-node-keeper"]["subjects"][0]["namespace"] == "mlops-ml"

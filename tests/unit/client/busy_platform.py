@@ -23,13 +23,12 @@ from mlops_infra.kube.cards import Card, Holder
 from mlops_infra.pod.common import contract
 from mlops_infra.pod.common.contract import Identity, Order, Recipe, Result, Sweep
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS, SERVES
-from mlops_infra.pod.common.job import ID, PARENT_TAG, SCHEDULE, WAITS
+from mlops_infra.pod.common.job import ID, PARENT_TAG, SCHEDULE, STARTS, WAITS
 from mlops_infra.pod.common.load import LOAD, GpuLoad, Load
 from mlops_infra.pod.common.programs_release import PROGRAMS, RELEASE
 from mlops_infra.pod.common.tracking import LOG_PART, log_name, tags_of
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import derived_id, record
-from mlops_infra.pod.jobs.schedule import STARTS
 from mlops_infra.pod.serving.switching import VERSION
 
 TOKEN = "the-token"

@@ -8,7 +8,9 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from urllib.parse import urlencode
 
+from mlops_infra.addons.ml.programs.server.saving_requests import TAG_ROUTE, UPDATE_ROUTE, is_for_saving
 from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, Recipe
 from mlops_infra.pod.common.notes import Origin, obstacle
 from mlops_infra.pod.common.open_files import accesses_in
@@ -170,13 +172,36 @@ def keep(node, store, api=None):
     api = StandInApi() if api is None else api
     (node / "runs").mkdir(exist_ok=True)
     spools = LeftSpools(node / "runs", node / "cache", tracking=store, api=api, node="n1", pool=AtOnce(), say=print)
+    before = store.before
+    refused = []
+
+    def check_login(method, path):
+        if not _may_keeper_send(method, path):
+            refused.append((method, path))
+        before(method, path)
+
+    store.before = check_login
     try:
         spools.save()
     finally:
+        if store.before is check_login:
+            store.before = before
         for task in spools._tasks.values():
             task.rescue.spool.close()
+    assert not refused, "MLflow would refuse these requests of a node keeper"
     spools.clear()
     return api
+
+
+def _may_keeper_send(method, path):
+    route = "/api/2.0/mlflow-artifacts/artifacts"
+    if method == "LIST":
+        return is_for_saving("GET", route, urlencode({"path": path}), b"")
+    if method == "ROOM":
+        return is_for_saving("GET", path, "", b"")
+    if method == "POST":
+        return f"/api/2.0/mlflow/{path}" in (UPDATE_ROUTE, TAG_ROUTE)
+    return is_for_saving(method, f"{route}/{path}", "", b"")
 
 
 def own_accesses():

@@ -1,14 +1,15 @@
 """Which pods of a lost node are freed, and when a Job has ended."""
 
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
+from mlops_infra.addons.ml.programs.keeper import users_pods
 from mlops_infra.app.access.leftovers import is_unfinished
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common import job
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.watchdogs.lost_nodes import LostNodes
 
 
 def pod(name, *, node="dead", label="mlops/endpoint", reason="DeletionByTaintManager", grace=600):
@@ -42,12 +43,16 @@ def free_pods(*namespaces):
         {"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": status}]}}
         for name, status in (("dead", "Unknown"), ("back", "True"))
     ]
-    LostNodes(SimpleNamespace(items=lambda _: nodes), namespaces, ["mlops/endpoint"], print).free_pods()
+    with patch.object(users_pods, "Api", namespaces.__getitem__):
+        settings = {"namespaces": range(len(namespaces))}
+        users_pods.free_pods_of_lost_nodes(SimpleNamespace(items=lambda _: nodes), settings, {})
 
 
 def test_only_our_pods_that_kubernetes_has_given_up_are_freed():
     api = Namespace(
         pod("lost"),
+        pod("run", label="mlops/id"),
+        pod("starter", label="mlops/starts"),
         pod("of-a-stateful-set", label="app"),
         pod("saves-its-files", node="back"),
         pod("drained", reason="EvictionByEvictionAPI"),
@@ -55,7 +60,7 @@ def test_only_our_pods_that_kubernetes_has_given_up_are_freed():
         pod("freed-already", grace=0),
     )
     free_pods(api)
-    assert api.deleted == ["pods/lost"]
+    assert api.deleted == ["pods/lost", "pods/run", "pods/starter"]
 
 
 def test_a_namespace_that_fails_does_not_hold_up_the_others():

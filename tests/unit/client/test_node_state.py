@@ -3,9 +3,11 @@
 import json
 from dataclasses import fields
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
+from mlops_infra.addons.ml.programs.keeper import users_pods
 from mlops_infra.pod.common.notes import Origin
 from mlops_infra.pod.common.short_disk import SHORT_DISK
 from mlops_infra.pod.common.web import RequestError
@@ -31,10 +33,17 @@ class Cluster:
     def __call__(self, _method, what, **query):
         if self.loses_answers:
             raise RequestError("", 0, "timed out")
-        if what != "pods":
-            return {"data": self.notes}
-        node = query["fieldSelector"].removeprefix("spec.nodeName=")
-        return {"items": [pod for pod in self.pods if pod["spec"]["nodeName"] == node]}
+        if what == "configmaps/needed-images":
+            return self._published_images()
+        return {"items": self.pods} if what == "pods" else {"data": self.notes}
+
+    def _published_images(self):
+        """What the keeper of the ML services makes of the pods."""
+        published = {}
+        keeper = SimpleNamespace(patch=lambda _, changes: published.update(changes))
+        with patch.object(users_pods, "Api", lambda _: self):
+            users_pods.publish_needed_images(keeper, {"namespaces": [self.namespace]}, {})
+        return published
 
     def add_pod(self, image, node, phase="Running", label="mlops/endpoint"):
         spec = {"nodeName": node, "containers": [{"image": image}]}
@@ -104,10 +113,10 @@ def test_the_images_of_an_evicted_endpoint_stay_needed_until_it_is_gone(tmp_path
     cluster.add_pod("r.example/model:1", "w1")
     cluster.add_pod("r.example/elsewhere:1", "w2")
     cluster.add_pod("r.example/foreign:1", "w1", label="app")
-    images = NeededImages([cluster], "w1", ["mlops/endpoint"], file)
+    images = NeededImages(cluster, "w1", file)
     assert listed_after(0) == ["r.example/model:1"]
     cluster.pods[0]["status"]["phase"] = "Failed"
-    images = NeededImages([cluster], "w1", ["mlops/endpoint"], file)
+    images = NeededImages(cluster, "w1", file)
     assert listed_after(30) == ["r.example/model:1"], "neither the eviction nor a restart drops it"
     cluster.add_pod("r.example/model:1", "", "Pending")
     assert listed_after(86400) == ["r.example/model:1"]
@@ -124,6 +133,6 @@ def test_images_are_listed_as_containerd_names_them(tmp_path):
     cluster, imported = Cluster(), "sha256:" + "a" * 64
     for image in ("haproxy:3@sha256:ab", "python", imported):
         cluster.add_pod(image, "w1")
-    NeededImages([cluster], "w1", ["mlops/endpoint"], tmp_path / "images").update()
+    NeededImages(cluster, "w1", tmp_path / "images").update()
     listed = (tmp_path / "images").read_text().split()
     assert listed == ["docker.io/library/haproxy@sha256:ab", "docker.io/library/python:latest", imported]

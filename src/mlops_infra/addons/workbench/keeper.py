@@ -16,10 +16,8 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.pod.common import contract, shipping
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID
+from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
 from mlops_infra.pod.common.short_disk import SHORT_DISK
-from mlops_infra.pod.jobs.schedule import STARTS
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]
 
@@ -32,7 +30,6 @@ UNSAVED_RULE = {
     "verbs": ["get", "patch"],
 }
 """The right to note which results wait on a node."""
-_LOST_PODS_RULE = {"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "delete"]}
 _METRICS_PORT = 9100
 _PROGRAM = "mlops_infra.pod.node_keeper"
 
@@ -53,7 +50,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         "cache_size": size_of(cluster.workbench.cache_size),
         "reports": reports.inside,
         "metrics_port": _METRICS_PORT,
-        "pod_labels": [ID, STARTS, ENDPOINT],
+        "namespace": NAMESPACE,
     }
     programs = shipping.Programs(_PROGRAM)
     files = programs.files | {"settings.json": json.dumps(settings, indent=1)}
@@ -64,7 +61,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
     return manifests(
         "workbench/node-keeper", cluster,
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,
-        rules=[UNSAVED_RULE, _LOST_PODS_RULE], nodes=_nodes_with_caches(cluster),
+        rules=[UNSAVED_RULE], notes_map=contract.NOTES_MAP, images_map=NEEDED_IMAGES, nodes=_nodes_with_caches(cluster),
         variables=reserve_variables(cluster), short_disk=SHORT_DISK, port=_METRICS_PORT,
         command=shipping.command(_PROGRAM), programs=programs.volume("node-keeper"), programs_folder=shipping.FOLDER,
     )  # fmt: skip

@@ -19,8 +19,7 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.kube.pod import Pod
 from mlops_infra.pod.common.contract import METRICS_PORT
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import is_leaving
-from mlops_infra.pod.jobs.schedule import STARTS
+from mlops_infra.pod.common.job import STARTS, is_leaving
 from mlops_infra.pod.serving import keys
 from mlops_infra.pod.serving.counts import LONGEST_WAIT
 from mlops_infra.pod.serving.replicas import has_helper, why_unscheduled

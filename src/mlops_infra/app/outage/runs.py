@@ -14,8 +14,7 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.kube.pod import Pod
 from mlops_infra.pod.common.contract import ABOUT, LAUNCH_ACCOUNT
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID, PARENT
-from mlops_infra.pod.jobs.schedule import STARTS
+from mlops_infra.pod.common.job import ID, PARENT, STARTS
 
 __all__ = ["RUN_JOBS", "Runs", "is_chain", "is_launcher"]
 

@@ -20,14 +20,13 @@ from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
 from mlops_infra.client.runs.timetable import next_time
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.pod.common.contract import ORDER, Result, job_name_of
-from mlops_infra.pod.common.job import SCHEDULE, exit_code_of
+from mlops_infra.pod.common.job import SCHEDULE, STARTS, exit_code_of
 from mlops_infra.pod.common.programs_release import is_schedule_outdated
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import stop_jobs
 from mlops_infra.pod.jobs.schedule import (
     BY_HAND,
-    STARTS,
     age_order,
     cron_job_name,
     drop_waiting_starters,

@@ -21,6 +21,8 @@ PARENT, SCHEDULE = "mlops/parent", "mlops/schedule"
 """The labels of a Job with the id of the run that has started it, and with the name of the schedule behind that."""
 PARENT_TAG, SCHEDULE_TAG = "mlops.parent", "mlops.schedule"
 """The same as tags of a recipe."""
+STARTS = "mlops/starts"
+"""The label of a starter's Job and pod, with the name of its schedule."""
 TIMED_OUT = 124
 """The exit code of a run whose time is up, as with timeout(1)."""
 RANK = "batch.kubernetes.io/job-completion-index"

@@ -7,13 +7,11 @@ from typing import Any
 
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT, ORDER, SCHEDULE_LOGIN, Order, Settings
-from mlops_infra.pod.common.job import SCHEDULE, exit_code_of
+from mlops_infra.pod.common.job import SCHEDULE, STARTS, exit_code_of
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import create, derived_id, hand_over, site_settings
 
-STARTS = "mlops/starts"
-"""The label of a starter's Job and pod, with the name of its schedule."""
 BY_HAND = "cronjob.kubernetes.io/instantiate"
 """The annotation of a Job that somebody has started outside the timetable, as kubectl writes it."""
 HAS_STARTED = "mlops/has-started"

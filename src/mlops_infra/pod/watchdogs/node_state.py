@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.job import has_ended
 from mlops_infra.pod.common.metrics import as_text, escaped
+from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
 from mlops_infra.pod.common.notes import read_notes
 from mlops_infra.pod.common.short_disk import SHORT_DISK
 from mlops_infra.pod.node_cache.pruning import Disk
@@ -79,32 +80,27 @@ class NeededImages:
     A kubelet whose disk is full deletes the images of each pod that it has evicted.
     """
 
-    def __init__(self, apis: Sequence[Api], node: str, labels: Collection[str], file: Path) -> None:
-        self._apis = apis
+    def __init__(self, api: Api, node: str, file: Path) -> None:
+        self._api = api
         self._node = node
-        self._labels = set(labels)
         self._file = file
         self._listed = set(file.read_text("utf-8", "replace").split()) if file.exists() else set()
         self._seen = dict.fromkeys(self._listed, time.monotonic())
 
     def update(self) -> None:
         """Raises RequestError. The list then stays."""
+        published = self._api("GET", f"configmaps/{NEEDED_IMAGES}") or {}
+        if "data" not in published:
+            return
+        by_node = json.loads(published["data"]["json"])
         now = time.monotonic()
-        self._seen |= {_name_on_node(image): now for image in self._images()}
+        self._seen |= {_name_on_node(image): now for node in (self._node, "") for image in by_node.get(node, ())}
         self._seen = {name: seen for name, seen in self._seen.items() if now - seen < _IMAGE_LASTS}
         if self._seen.keys() != self._listed:
             draft = self._file.with_suffix(".new")
             draft.write_text("".join(f"{name}\n" for name in sorted(self._seen)), "utf-8")
             draft.replace(self._file)
             self._listed = set(self._seen)
-
-    def _images(self) -> Iterator[str]:
-        for api in self._apis:
-            for node in (self._node, ""):
-                for pod in api("GET", "pods", fieldSelector=f"spec.nodeName={node}")["items"]:
-                    if self._labels.intersection(pod["metadata"].get("labels", ())) and not has_ended(pod):
-                        containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
-                        yield from (container["image"] for container in containers)
 
 
 def _name_on_node(image: str) -> str:

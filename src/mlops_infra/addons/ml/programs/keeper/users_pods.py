@@ -1,0 +1,58 @@
+"""Watches the pods of `mlops` in the users' namespaces, so that no node keeper needs a right to them.
+
+It frees those on lost nodes, and publishes the images that each node has to keep.
+"""
+
+import json
+import time
+from collections.abc import Iterator
+
+from mlops_infra.addons.ml.programs.keeper.objects import path_of
+from mlops_infra.pod.common.api import Api, conditions
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
+from mlops_infra.pod.common.job import ID, STARTS, has_ended
+from mlops_infra.pod.common.lost_pods import free_lost_pods
+from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
+from mlops_infra.pod.common.web import Json, RequestError
+
+_LABELS = {ID, STARTS, ENDPOINT}
+"""A pod of `mlops` has one of these. Other pods stay on a lost node: it may only be cut off, and a StatefulSet must not
+get a second pod of the same name."""
+_PAUSE_OF_A_SINGLE_NODE = 30
+
+
+def free_pods_of_lost_nodes(api: Api, settings: Json, _: Json) -> None:
+    """Raises RequestError, after it has tried all namespaces."""
+    nodes = api.items("/api/v1/nodes")
+    lost = [node["metadata"]["name"] for node in nodes if "Ready" not in conditions(node)]
+    failures = []
+    for namespace in settings["namespaces"]:
+        inside = Api(namespace)
+        try:
+            for node in lost:
+                for name in free_lost_pods(inside, _pods_of_mlops(inside, f"spec.nodeName={node}")):
+                    print(f"{namespace}: removed the pod {name}, because {node} is lost", flush=True)
+        except RequestError as error:
+            failures.append(error)
+    if failures:
+        raise failures[0]
+    if len(nodes) == 1:
+        time.sleep(_PAUSE_OF_A_SINGLE_NODE)
+
+
+def publish_needed_images(api: Api, settings: Json, _: Json) -> None:
+    """Raises RequestError. The last list then stays."""
+    by_node: dict[str, set[str]] = {}
+    for namespace in settings["namespaces"]:
+        for pod in _pods_of_mlops(Api(namespace), "status.phase!=Succeeded,status.phase!=Failed"):
+            if not has_ended(pod):
+                containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
+                by_node.setdefault(pod["spec"].get("nodeName", ""), set()).update(one["image"] for one in containers)
+    text = json.dumps({node: sorted(images) for node, images in by_node.items()}, sort_keys=True)
+    api.patch(path_of(f"configmaps/{NEEDED_IMAGES}"), {"data": {"json": text}})
+
+
+def _pods_of_mlops(api: Api, fields: str) -> Iterator[Json]:
+    for pod in api("GET", "pods", fieldSelector=fields)["items"]:
+        if _LABELS.intersection(pod["metadata"].get("labels", ())):
+            yield pod
