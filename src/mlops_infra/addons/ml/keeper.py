@@ -55,6 +55,7 @@ def _settings(stores: Stores) -> Manifest:
     watchers = {"garage": bool(garage), "nodes": is_replicated, "postgres": is_replicated and ml.has_database}
     watchers["runs"] = has_run_logins(cluster)
     watchers["images"] = ml.registry
+    watchers |= dict.fromkeys(("lost pods", "needed images"), cluster.workbench.enabled)
     logins = {"registry": ml.registry, "s3": bool(garage), "mlflow": ml.tracking}
     return {
         "watchers": [name for name, is_on in watchers.items() if is_on],
@@ -69,6 +70,7 @@ def _settings(stores: Stores) -> Manifest:
         "own_buckets": list(OWN_BUCKETS),
         "buckets": list(ml.buckets),
         "teams": list(cluster.team_names),
+        "namespaces": list(cluster.user_namespaces),
         "quotas": {team.name: int(quantity(team.storage)) for team in cluster.teams if team.storage},
         "counts_artifacts": ml.quotas_count_artifacts,
     }

@@ -21,6 +21,7 @@ from mlops_infra.addons.ml.programs.keeper import (
     nodes,
     postgres,
     run_logins,
+    users_pods,
 )
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.background import repeat_in_background
@@ -30,11 +31,13 @@ from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2
-PERIODS = {"runs": 0.2, "images": 0.2}
-"""The shorter pauses of the watchers that wait for a change themselves."""
+PERIODS = {"runs": 0.2, "images": 0.2, "needed images": 10}
+"""The other pauses. Watchers with a short one wait for a change themselves."""
 WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
     "garage": garage_watch.watch,
     "images": kept_images.watch,
+    "lost pods": users_pods.free_pods_of_lost_nodes,
+    "needed images": users_pods.publish_needed_images,
     "nodes": nodes.watch,
     "postgres": postgres.watch,
     "runs": run_logins.watch,
