@@ -26,6 +26,10 @@ class GuardsPlans(Addon):
         """The queries to the API that its resources do not make."""
         return ()
 
+    def decide_defaults(self, cluster: Cluster, api: Facts) -> tuple[Cluster, tuple[PreflightFinding, ...]]:
+        """The platform with the omitted keys that depend on what the cluster has, and what the plan says of them."""
+        return cluster, ()
+
     @abstractmethod
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]: ...
 
