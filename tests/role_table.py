@@ -14,5 +14,6 @@ def column(title):
 
 
 def column_without_teams(title):
-    """The cells of a column that a platform without teams has."""
-    return {action: cell for action, cell in column(title).items() if not action.endswith(("`speech`", "`vision`"))}
+    """The cells of a viewer or an operator on a platform without teams."""
+    cells = {action: cell for action, cell in column(title).items() if not action.endswith(("`speech`", "`vision`"))}
+    return cells | {"list the pods of all namespaces": "yes"}

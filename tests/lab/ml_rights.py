@@ -127,6 +127,7 @@ def actions(domain, theirs):
     return {
         "list the pods of all namespaces": [lambda: kubectl("get", "pods", "-A")],
         "list the nodes": [lambda: kubectl("get", "nodes")],
+        "read the pods and Jobs of the operators' namespaces": [lambda: kubectl("-n", "apps", "get", "pods,jobs")],
         "deploy in the operators' namespaces": [lambda: create(*deployment)],
         "read Secrets there": [lambda: kubectl("-n", "apps", "get", "secrets")],
         "start a privileged pod": [lambda: create("run", "roles", "--image=none", "--privileged", namespace=HOME)],
@@ -229,6 +230,7 @@ def team_actions(domain, team, theirs):
         return [partial(function, *one, workspace=name) for one in requests for name in ("", team)]
 
     found = {
+        "read the pods and Jobs": [lambda kind=kind: kubectl("-n", team, "get", kind) for kind in ("pods", "jobs")],
         "read the logs": [lambda: kubectl("-n", team, "logs", "roles")],
         "read the Secrets": [lambda: kubectl("-n", team, "get", "secrets")],
         "deploy in the namespace": [lambda: create("create", "deployment", "roles", "--image=none", namespace=team)],

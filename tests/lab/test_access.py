@@ -67,8 +67,8 @@ def people(platform: PlatformLab) -> Iterator[PlatformLab]:
 
 
 class TestRoles:
-    def test_a_viewer_sees_everything_but_secrets_and_changes_nothing(self, people: PlatformLab) -> None:
-        path = given(people, "ada", "viewer")
+    def test_an_auditor_sees_everything_but_secrets_and_changes_nothing(self, people: PlatformLab) -> None:
+        path = given(people, "ada", "auditor")
         assert path.stat().st_mode & 0o777 == 0o600
         for words in ("get nodes", "get pods -A", "get ipaddresspools -A"):
             done = kubectl(path, words)

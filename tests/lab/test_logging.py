@@ -107,7 +107,7 @@ def test_each_user_can_do_only_its_part(stored: PlatformLab) -> None:
     assert {user: tried(user) for user in ("", "writer", "reader", "admin")} == {
         "": [401, 401, 401], "writer": [400, 200, 400], "reader": [200, 400, 400], "admin": [200, 200, 200],
     }  # fmt: skip
-    stored.kubectl("create clusterrolebinding onlooker --clusterrole=mlops-infra:viewer --user=onlooker")
+    stored.kubectl("create clusterrolebinding onlooker --clusterrole=mlops-infra:auditor --user=onlooker")
     may = "-n central-logs --as onlooker auth can-i get secret/{} || :".format
     answers = [stored.kubectl(may(name)).strip() for name in ("mlops-infra-log-readers", "log-store", "log-writers")]
     stored.kubectl("delete clusterrolebinding onlooker")

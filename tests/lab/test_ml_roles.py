@@ -112,6 +112,10 @@ def test_a_viewer(viewer, theirs):
     assert oct(viewer.variables.stat().st_mode) == "0o100600"
 
 
+def test_an_auditor(lab, theirs):
+    assert rights(User.granted(lab, "kim", "auditor"), theirs) == column("auditor")
+
+
 def test_an_operator_before_and_after_revoke(lab, theirs):
     operator = User.granted(lab, "ci")
     assert rights(operator, theirs) == column("operator")

@@ -9,6 +9,7 @@ import os
 import re
 import shlex
 from collections import defaultdict
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -21,9 +22,10 @@ from mlops_infra.app.access.grant import GROUP, _roles, new_grant
 from mlops_infra.app.access.listing import bindings
 from mlops_infra.core import ABSENT, Facts
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.access import VIEWER, access_phase, team_role
+from mlops_infra.phases.access import AUDITOR, VIEWER, access_phase, team_role
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.grant_bindings import ReadersOfNamespaces
 from role_table import column
 
 pytestmark = [*needs_binaries, pytest.mark.long]
@@ -95,7 +97,7 @@ def master():
             wait_for(lambda team=team: "created" in create_pod(made, team, {}), 60, 1)
             # A pod without a node has an empty log.
             made.run(f"{KUBECTL} -n {team} run roles --image=none")
-        for role in (VIEWER, team_role("speech", "viewer"), team_role("speech", "operator"), "edit"):
+        for role in (AUDITOR, "view", team_role("speech", "viewer"), team_role("speech", "operator"), "edit"):
             wait_for(lambda role=role: "pods/log" in made.run(f"{KUBECTL} get clusterrole {role} -o json"), 60, 1)
         # The API server reads new policies within a few seconds. This one is the last.
         wait_for(lambda: "denied request" in create_pod(made, "vision", {"priorityClassName": "mlops-queued"}), 60, 1)
@@ -150,6 +152,7 @@ def rights(master, tmp_path, monkeypatch):
     [
         ("viewer", "viewer", ""),
         ("operator", "operator", ""),
+        ("auditor", "auditor", ""),
         ("viewer of `speech`", "viewer", "speech"),
         ("operator of `speech`", "operator", "speech"),
     ],
@@ -158,6 +161,26 @@ def test_the_bindings_of_a_grant_give_the_rights_of_its_column(master, rights, t
     grant = new_grant(CLUSTER, "ada", role, timedelta(days=1), team)
     create_all(master, bindings(grant, *_roles(grant)))
     assert rights(certificate_of(master, grant.user), team) == cells(title)
+
+
+def test_up_gives_a_viewer_of_release_0_5_the_operators_namespaces(master, rights):
+    grant = replace(new_grant(CLUSTER, "old", "viewer", timedelta(days=1)), namespaces=())
+    create_all(master, bindings(grant, *_roles(grant)))
+
+    def change_for(*namespaces):
+        resource = ReadersOfNamespaces(VIEWER, namespaces)
+        lists = {
+            probe: json.loads(master.run(f"{KUBECTL} get {probe.resource} -A -l {probe.selector} -o json"))["items"]
+            for probe in resource.probes()
+        }
+        return resource.diff(Facts({probe: tuple(items) for probe, items in lists.items()}))
+
+    for namespaces in (("apps", "vision"), ("apps",)):
+        for action in change_for(*namespaces).actions:
+            reply = master.exchange(f"set -eu\n{action.script}", action.stdin)
+            assert reply.rc == 0, reply.stderr
+        assert change_for(*namespaces) is None
+    assert rights(certificate_of(master, grant.user)) == cells("viewer")
 
 
 def test_a_certificate_without_bindings_has_no_rights(master, rights):

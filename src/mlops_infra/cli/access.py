@@ -23,8 +23,11 @@ def kubeconfig(
     ctx: typer.Context,
     *,
     name: str = typer.Option(..., "--for", metavar="NAME", help="The person or pipeline that gets it."),
-    role: Literal["viewer", "operator"] = typer.Option(
-        "viewer", "--role", help="viewer reads all but Secrets; operator deploys, and is the default with --team."
+    role: Literal["viewer", "operator", "auditor"] = typer.Option(
+        "viewer",
+        "--role",
+        help="viewer reads its namespaces; operator deploys there, and is the default with --team; "
+        "auditor reads all namespaces and the log store.",
     ),
     team: str | None = typer.Option(None, "--team", metavar="NAME", help="Grant the role only in this team."),
     expires: str = typer.Option("30d", "--expires", metavar="SPAN", help="How long it is valid: 10m to 365d."),

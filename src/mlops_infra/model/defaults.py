@@ -44,6 +44,11 @@ class Kept:
 
 ARRIVING: tuple[Arriving, ...] = (
     Arriving(
+        "access.confine_grants",
+        "viewers and operators without a team no longer read other namespaces than the operators', nor the log store; "
+        "on a platform with teams they need the `mlops` of this release",
+    ),
+    Arriving(
         "access.confine_pods",
         "users' pods are kept off the masters, and get no priority of the system",
         applies=lambda cluster: bool(cluster.user_namespaces) and not cluster.is_adopted,

@@ -70,10 +70,15 @@ def _doubt(one: Grant, teams: Sequence[str]) -> str:
         return f"the team {one.team} has left cluster.yaml, so `up` suspends the grant of {one.name}. To end it"
     taken = [name for name in one.namespaces if name in teams and not one.team]
     return (
-        f"{one.name} can deploy in {', '.join(taken)} by a grant from before the team, until the next `up`. To end it"
+        f"{one.name} can {_verb_of(one)} {', '.join(taken)} by a grant from before the team, until the next `up`. "
+        "To end it"
         if taken
         else ""
     )
+
+
+def _verb_of(one: Grant) -> str:
+    return "deploy in" if one.role == "operator" else "read"
 
 
 def register_shape(register: Register) -> dict[str, Any]:
@@ -88,7 +93,7 @@ def register_shape(register: Register) -> dict[str, Any]:
 
 def granted_text(done: Granted, style: Style) -> str:
     one = done.grant
-    where = f", and can deploy in {', '.join(one.namespaces)}" if one.namespaces else ""
+    where = f", and can {_verb_of(one)} {', '.join(one.namespaces)}" if one.namespaces else ""
     where = f", in the team {one.team}" if one.team else where
     article = "an" if one.role[0] in "aeiou" else "a"
     lines = [

@@ -215,9 +215,9 @@ def test_an_operator_can_edit_its_namespaces_and_read_all(tmp_path: Path) -> Non
     assert {s["name"] for b in masters.bound for s in b["subjects"]} == {f"ada:{done.grant.id}"}
 
 
-def test_a_viewer_has_one_binding_and_each_grant_is_a_new_user(tmp_path: Path) -> None:
+def test_an_auditor_has_one_binding_and_each_grant_is_a_new_user(tmp_path: Path) -> None:
     masters = Masters()
-    first, second = given(tmp_path, masters, "viewer"), given(tmp_path, masters, "viewer")
+    first, second = given(tmp_path, masters, "auditor"), given(tmp_path, masters, "auditor")
     assert [b["kind"] for b in masters.bound] == ["ClusterRoleBinding"] * 2
     assert first.grant.user != second.grant.user, (
         "or a new grant would make the certificate of a revoked one work again"
@@ -329,7 +329,7 @@ def test_grants_are_read_from_the_bindings(tmp_path: Path) -> None:
     register = register_of(looked(tmp_path, *found), datetime.now(UTC))
     assert [(g.name, g.role, g.namespaces) for g in register.grants] == [
         ("ada", "operator", ("lab", "shop")),
-        ("ada", "viewer", ()),
+        ("ada", "viewer", ("lab", "shop")),
     ]
     shown = register_text(register, Style())
     assert "11 h" in shown or "min left" in shown
@@ -355,7 +355,7 @@ def test_an_id_selects_one_grant_and_a_name_all_of_them(tmp_path: Path) -> None:
 
 
 def test_a_foreign_binding_with_our_label_is_ignored(tmp_path: Path) -> None:
-    (binding,) = granted(tmp_path, "viewer")
+    (binding,) = granted(tmp_path, "auditor")
     binding["metadata"]["annotations"] = {"mlops-infra-access": "[]"}
     assert register_of(looked(tmp_path, binding), NOW).grants == ()
 
@@ -459,7 +459,7 @@ def test_revoking_can_be_repeated_until_the_logins_are_gone(tmp_path, monkeypatc
 
 def test_a_released_file_with_an_ml_namespace_loads_but_makes_no_operator(tmp_path):
     platform = SimpleNamespace(cluster=open_demo(tmp_path, "access: {operator_namespaces: [mlops-ml]}\n").cluster)
-    assert GrantAccess("ada", "viewer", timedelta(days=1)).plan(platform).namespaces == ()
+    assert GrantAccess("ada", "auditor", timedelta(days=1)).plan(platform).namespaces == ()
     with pytest.raises(InfraError, match="namespace of the platform"):
         GrantAccess("ada", "operator", timedelta(days=1)).plan(platform)
 

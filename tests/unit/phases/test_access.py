@@ -22,8 +22,15 @@ def test_a_viewer_only_reads_and_no_secrets(cluster: Cluster, context: PhaseCont
     assert not {"secrets", "*"} & {kind for rule in rules if rule["apiGroups"] == [""] for kind in rule["resources"]}
 
 
-def test_the_viewers_role_aggregates_view_and_never_edit(cluster: Cluster, context: PhaseContext) -> None:
-    (viewer,) = [o for o in objects(cluster, context) if o["metadata"]["name"] == "mlops-infra:viewer"]
+def test_declining_gives_viewers_the_auditors_role(make: Callable[..., Cluster], context: PhaseContext) -> None:
+    for confines in (True, False):
+        roles = {o["metadata"]["name"]: o for o in objects(make(access={"confine_grants": confines}), context)}
+        viewer, auditor = (roles[f"mlops-infra:{name}"]["aggregationRule"] for name in ("viewer", "auditor"))
+        assert (viewer != auditor) is confines
+
+
+def test_the_auditors_role_aggregates_view_and_never_edit(cluster: Cluster, context: PhaseContext) -> None:
+    (viewer,) = [o for o in objects(cluster, context) if o["metadata"]["name"] == "mlops-infra:auditor"]
     gathered = [s["matchLabels"] for s in viewer["aggregationRule"]["clusterRoleSelectors"]]
     assert {"rbac.authorization.k8s.io/aggregate-to-view": "true"} in gathered
     assert not any("edit" in key or "admin" in key for labels in gathered for key in labels)

@@ -32,7 +32,7 @@ NAMES = {"victorialogs": "victoria-logs", "opensearch": "opensearch", "elasticse
 PORT, STORE_PORT, SIDECAR_PORT = 9428, 9200, 9430
 """vmauth, which checks passwords; behind it the store, on the pod's loopback; health and metrics."""
 WRITER, READER = "writer", "reader"
-"""Users who only add lines (collectors and hosts), and who only search (Grafana and viewers)."""
+"""Users who only add lines (collectors and hosts), and who only search (Grafana and auditors)."""
 USED_SHARE, FREE_SHARE = 0.8, 0.05
 """Of the volume: for stored lines, before the oldest are deleted; and what has to stay free, else the store refuses
 lines. Not shares of the disk, as the stores' defaults are: a volume of local-path is on the disk of its node."""

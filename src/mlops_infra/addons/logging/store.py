@@ -23,7 +23,7 @@ from mlops_infra.addons.logging.shared import (
 from mlops_infra.core import Facts, Plan, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of, size_of
-from mlops_infra.phases.access import FOR_VIEWERS
+from mlops_infra.phases.access import FOR_AUDITORS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -78,7 +78,7 @@ def logging_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, 
         "free_bytes": int(size * FREE_SHARE),
         "heap": size_of(settings.memory) // 2**21,
         "no_text": victorialogs.NO_TEXT,
-        "for_viewers": FOR_VIEWERS,
+        "for_auditors": FOR_AUDITORS,
     }
     return (
         *manifests("logging/store", cluster, name=name, settings=settings, given=given, **values),

@@ -24,7 +24,7 @@ from mlops_infra.model.references import referenced_text
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
-from mlops_infra.phases.access import OPERATOR, VIEWER, team_role
+from mlops_infra.phases.access import OPERATOR, VIEWER, hides_teams, team_role
 from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
@@ -35,6 +35,7 @@ from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod.common import contract
+from mlops_infra.pod.node_cache.weight_copies import OF_TEAMS
 from mlops_infra.resources import ApiObjects, ApiReady
 
 if TYPE_CHECKING:
@@ -170,8 +171,10 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
             claims[contract.SHARED_CLAIM] = "/shared"
         for name in cluster.user_namespaces:
             team = name if name in cluster.team_names else ""
+            neighbours = list(cluster.access.operator_namespaces) if hides_teams(cluster) and not team else []
             settings = contract.Settings(
                 team=team,
+                namespaces=neighbours,
                 image=images["uv"],
                 gateway_image=images["gateway"],
                 domain=cluster.ingress.domain or "",
@@ -211,12 +214,20 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
             yield from manifests(
                 "workbench/team", cluster, team=name, folders=folders, files=files, logins=logins, rights=_RIGHTS,
                 settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP,
-                launch_account=contract.LAUNCH_ACCOUNT, launch_roles=roles,
+                launch_account=contract.LAUNCH_ACCOUNT, launch_roles=roles, namespaces=neighbours,
             )  # fmt: skip
             if settings.bucket and not team:
                 yield from manifests(
-                    "workbench/weights", cluster, space=name, account=contract.RELEASE_ACCOUNT, rules=_USERS_OF_WEIGHTS
+                    "workbench/weights",
+                    cluster,
+                    space=name,
+                    account=contract.RELEASE_ACCOUNT,
+                    rules=_USERS_OF_WEIGHTS,
+                    namespaces=neighbours,
+                    weights_map=OF_TEAMS,
                 )
+        if cluster.teams:
+            yield from manifests("workbench/weights-of-teams", cluster, name=OF_TEAMS, rules=_USERS_OF_WEIGHTS)
         if cluster.user_namespaces:
             yield from manifests(
                 "workbench/tokens", cluster, accounts=[*_RIGHTS, contract.LAUNCH_ACCOUNT], groups=_GROUPS

@@ -26,7 +26,8 @@ from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
-from mlops_infra.phases.access import OPERATOR, VIEWER, team_role
+from mlops_infra.phases.access import AUDITOR, OPERATOR, VIEWER, team_role
+from mlops_infra.phases.grant_bindings import READER
 from mlops_infra.render import render, to_yaml
 from mlops_infra.resources import ENFORCE
 from mlops_infra.transport import Session, Transport
@@ -77,8 +78,10 @@ class Revoked:
 def new_grant(cluster: Cluster, name: str, role: Role, span: timedelta, team: str = "") -> Grant:
     """The grant to ask the cluster for, with an id of its own. Raises UsageError for an invalid name."""
     now, by = datetime.now(UTC), f"{getpass.getuser()}@{socket.gethostname()}"
-    namespaces = cluster.access.operator_namespaces if role == "operator" else ()
+    namespaces = cluster.access.operator_namespaces if role != "auditor" else ()
     if team:
+        if role == "auditor":
+            raise UsageError("An auditor reads all teams", remedy="Leave out --team, or use --role viewer.")
         if team not in cluster.team_names:
             remedy = (
                 f"Add it to `teams` and run `mlops-infra up`. The teams: {', '.join(cluster.team_names) or 'none'}."
@@ -90,7 +93,11 @@ def new_grant(cluster: Cluster, name: str, role: Role, span: timedelta, team: st
 
 def _roles(grant: Grant) -> tuple[str, str]:
     """Its role in the whole cluster, and that in its namespaces."""
-    return (team_role(grant.team), team_role(grant.team, grant.role)) if grant.team else (VIEWER, OPERATOR)
+    if grant.team:
+        return team_role(grant.team), team_role(grant.team, grant.role)
+    if grant.role == "operator":
+        return VIEWER, OPERATOR
+    return AUDITOR if grant.role == "auditor" else VIEWER, READER
 
 
 def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: Path | None = None) -> Granted:
@@ -132,7 +139,7 @@ def revoke(
 
     `keep_listed`: leaves a binding without a user for each grant, so that it can be revoked again.
     """
-    pairs = [(g.id, g.user, f"--namespace={g.team}" if g.team else "--all-namespaces") for g in grants]
+    pairs = [(g.id, g.user, _scope_of(g)) for g in grants]
     cluster_wide = (next(iter(bindings(g, *_roles(g)))) for g in grants if keep_listed)
     records = [json.dumps(binding | {"subjects": []}) for binding in cluster_wide]
     reported: list[tuple[str, str]] = []
@@ -144,6 +151,12 @@ def revoke(
     )
     rights_left = tuple(user for kind, user in reported if kind == "more")
     return Revoked(tuple(grants), tuple(g for g in grants if not g.has_expired(now)), rights_left)
+
+
+def _scope_of(grant: Grant) -> str:
+    """The option of kubectl for the place in which a revoked grant must have no rights left."""
+    namespace = grant.team or next(iter(grant.namespaces), "")
+    return f"--namespace={namespace}" if namespace else "--all-namespaces"
 
 
 # --- the certificate --------------------------------------------------------------------------------------------------

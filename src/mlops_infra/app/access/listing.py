@@ -23,6 +23,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL
+from mlops_infra.phases.grant_bindings import CLUSTER_WIDE, READER
 
 __all__ = [
     "LABEL",
@@ -36,8 +37,7 @@ __all__ = [
     "valid_name",
 ]
 
-Role = Literal["viewer", "operator"]
-CLUSTER_WIDE = ApiList("clusterrolebindings", LABEL)
+Role = Literal["viewer", "operator", "auditor"]
 LOGINS = {
     one: ApiList("secrets", one.login_label, "v1", f"metadata.namespace={one.namespace}")
     for one in having(GrantsLogins)
@@ -77,7 +77,8 @@ def register_of(observation: Observation, now: datetime) -> Register:
         raise no_api("who has access", observation)
     namespaces: dict[str, list[str]] = {}
     for one in in_namespaces:
-        namespaces.setdefault(_id(one), []).append(one["metadata"]["namespace"])
+        if not _lets_operator_read(one):
+            namespaces.setdefault(_id(one), []).append(one["metadata"]["namespace"])
     found: dict[str, Grant] = {}
     for one in (*cluster_wide, *in_namespaces):
         grant = _grant(one, tuple(sorted(namespaces.get(_id(one), ()))))
@@ -144,12 +145,18 @@ def _grant(binding: Mapping[str, Any], namespaces: tuple[str, ...]) -> Grant | N
         return None
 
 
+def _lets_operator_read(binding: Mapping[str, Any]) -> bool:
+    """Whether it is one that `up` has added for a namespace that is newer than an operator's grant."""
+    grant = _grant(binding, ())
+    return grant is not None and grant.role == "operator" and binding["roleRef"]["name"] == READER
+
+
 def _id(binding: Mapping[str, Any]) -> str:
     return str(binding["metadata"]["labels"][LABEL])
 
 
-def bindings(grant: Grant, viewer: str, operator: str) -> Iterable[dict[str, Any]]:
-    """The bindings of a grant: `viewer` in the whole cluster, and `operator` in the operator's namespaces."""
+def bindings(grant: Grant, in_cluster: str, in_namespaces: str) -> Iterable[dict[str, Any]]:
+    """The bindings of a grant: one role in the whole cluster, and another in each of its namespaces."""
     meta = {
         "name": f"mlops-infra:access:{grant.id}",
         "labels": {"app.kubernetes.io/managed-by": "mlops-infra", LABEL: grant.id},
@@ -158,8 +165,8 @@ def bindings(grant: Grant, viewer: str, operator: str) -> Iterable[dict[str, Any
     group = "rbac.authorization.k8s.io"
     subjects = [{"kind": "User", "apiGroup": group, "name": grant.user}]
     for kind, scope, role in (
-        ("ClusterRoleBinding", {}, viewer),
-        *(("RoleBinding", {"namespace": name}, operator) for name in grant.namespaces),
+        ("ClusterRoleBinding", {}, in_cluster),
+        *(("RoleBinding", {"namespace": name}, in_namespaces) for name in grant.namespaces),
     ):
         yield {
             "apiVersion": f"{group}/v1",

@@ -20,7 +20,7 @@ class Grant:
     issued: datetime
     issued_by: str = ""
     namespaces: tuple[str, ...] = ()
-    """The namespaces in which an operator may deploy, or that of the team."""
+    """The namespaces in which an operator may deploy and a viewer may read, or that of the team."""
     is_partly_revoked: bool = False
     """It has no rights at the API anymore, but its logins for the ML services may still work."""
     team: str = ""

@@ -123,6 +123,11 @@ class Session:
         found = self.api("GET", kind, None, namespace=namespace, labelSelector=labels, **query)
         return list(found["items"]) if found else []
 
+    def items_in_workspace(self, kind: str, labels: str = "", **query: object) -> list[Json]:
+        """Returns those of all namespaces that share this login's workspace of MLflow."""
+        namespaces = [self.login.team] if self.login.team else self.settings.workspace_namespaces
+        return [item for namespace in namespaces for item in self.items(kind, labels, namespace=namespace, **query)]
+
     def published(self, name: str) -> Json:
         """Returns what Kueue's sidecar has put into this ConfigMap."""
         found = self.api("GET", f"configmaps/{name}", namespace="kueue-system")

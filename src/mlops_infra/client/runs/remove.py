@@ -109,7 +109,7 @@ def _plain(path: str, run: Run) -> str:
 
 def _needs_in_workspace(session: Session) -> list[Need]:
     def items(query: Query) -> list[Json]:
-        return session.items(query.kind, query.labels, namespace=session.login.team, fieldSelector=query.fields)
+        return session.items_in_workspace(query.kind, query.labels, fieldSelector=query.fields)
 
     try:
         return read_needs(items)

@@ -282,7 +282,7 @@ def find_run(session: Session, name: str) -> Run:
     if re.fullmatch(r"[0-9a-f]{32}", name):
         name = tags_of(tracking.get("runs/get", run_id=name)["run"]).get("mlops.id", "")
     if re.fullmatch(r"[0-9a-f]{8}", name):
-        for job in session.items("jobs", f"{ID}={name}", namespace=session.login.team):
+        for job in session.items_in_workspace("jobs", f"{ID}={name}"):
             if (namespace := job["metadata"]["namespace"]) != session.namespace:
                 raise InfraError(f"{asked} is in another namespace", remedy=f"export MLOPS_NAMESPACE={namespace}")
             return run_of(job)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass
-from functools import partial
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.s3 import Bucket
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.node_cache.weight_copies import FOLDER, copy_with, names_copy, read_users
+from mlops_infra.pod.node_cache.weight_copies import FOLDER, copy_with, names_copy, read_users, teams_as_user
+
+_TRY_AGAIN = "Try again, or ask your administrator to run `mlops-infra doctor`."
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,11 +34,15 @@ def list_copies(session: Session) -> list[Copy]:
             if url := copy_with(f"s3://{name}/{entry.key}"):
                 sizes[url] += entry.size
     except RequestError as error:
-        remedy = "Try again, or ask your administrator to run `mlops-infra doctor`."
-        raise InfraError(f"The copies of weights cannot be listed: {error}", remedy=remedy) from None
+        raise InfraError(f"The copies of weights cannot be listed: {error}", remedy=_TRY_AGAIN) from None
     if not sizes:
         return []
-    users = read_users(partial(session.items, namespace=session.settings.team))
+    users = read_users(session.items_in_workspace)
+    if session.settings.namespaces:
+        try:
+            users.append(teams_as_user(session.api))
+        except RequestError as error:
+            raise InfraError(f"The users of weights cannot be listed: {error}", remedy=_TRY_AGAIN) from None
     return [
         Copy(url, size, sorted({user.title for user in users if names_copy(user.text, url)}))
         for url, size in sizes.most_common()

@@ -24,3 +24,6 @@ class Access(Section):
     """Whether the API refuses pods in these namespaces and those of the teams if they could run on a master that is not
     for applications, or have a priority class of the system. Default: yes on a new platform; a running one stays as it
     is."""
+    confine_grants: bool = True
+    """Whether viewers and operators without a team read only `operator_namespaces`. With `false` they read what an
+    auditor does: all namespaces, the teams' pods and logs among them, and the log store."""

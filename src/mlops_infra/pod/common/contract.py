@@ -125,6 +125,13 @@ class Settings:
     """The priority class with which a kubelet evicts endpoints after runs."""
     saves_home: bool = False
     """Whether the node keeper knows the files of a run's home folder."""
+    namespaces: list[str] = field(default_factory=list)
+    """All namespaces outside the teams, if this is one of them and its grants cannot read those of the teams."""
+
+    @property
+    def workspace_namespaces(self) -> list[str]:
+        """Where the pods are that share this namespace's workspace of MLflow. An empty name stands for all."""
+        return self.namespaces or [self.team]
 
     def to_json(self) -> str:
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)

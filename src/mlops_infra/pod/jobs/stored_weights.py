@@ -20,7 +20,7 @@ from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import Json, RequestError, unavailable
 from mlops_infra.pod.jobs.children import site_settings
-from mlops_infra.pod.node_cache.weight_copies import FOLDER, User, names_copy, read_users
+from mlops_infra.pod.node_cache.weight_copies import FOLDER, User, names_copy, read_users, teams_as_user
 
 _NOTES = f"{FOLDER}/.notes"
 _MADE = "made"
@@ -151,14 +151,18 @@ class StoredWeights:
 
     def _users(self) -> list[User]:
         # Only its team can read a team's bucket. The others are open to several namespaces.
-        api = Api(self._settings.team, retry_seconds=5)
+        apis = [Api(namespace, retry_seconds=5) for namespace in self._settings.workspace_namespaces]
 
         def items(kind: str, label: str) -> list[Json]:
-            if (found := api("GET", kind, labelSelector=label)) is None:
+            lists = [api("GET", kind, labelSelector=label) for api in apis]
+            if None in lists:
                 raise unavailable(f"the API does not list the {kind}")
-            return list(found["items"])
+            return [item for found in lists for item in found["items"]]
 
-        return read_users(items)
+        users = read_users(items)
+        if self._settings.namespaces:
+            users.append(teams_as_user(apis[0]))
+        return users
 
     def _wait_for_deletions(self) -> None:
         pods = self._noted(_DELETING)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of, has_ended
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.common.web import Json, unavailable
 
 FOLDER = "mlops-models"
 _COPY = re.compile(rf"(s3://[^/]+/{FOLDER}/\w.*?/[0-9a-f]{{40}}(?:/weights|/consolidated|/[^/]+\.gguf[^/]*)?)/")
@@ -21,6 +23,9 @@ _USERS = (
     ("endpoint", "pods", ENDPOINT),
 )
 """In the order in which one object hands a copy on to the next, so that none is missed between two requests."""
+OF_TEAMS = "weights-of-teams"
+"""The ConfigMap in which the keeper of the ML services notes the copies outside their buckets that teams use."""
+_OUTDATED = 600
 
 
 def copy_with(url: str) -> str:
@@ -58,3 +63,15 @@ def read_users(items: Callable[[str, str], Sequence[Json]]) -> list[User]:
             name = f"{metadata.get('namespace')}/{metadata['labels'][label]}"
             users.append(User(kind, f"{title} {name}", json.dumps(item)))
     return users
+
+
+def addresses_in(text: str) -> list[str]:
+    return sorted(set(_ADDRESS.findall(text)))
+
+
+def teams_as_user(api: Callable[..., Any]) -> User:
+    """Returns what the teams use, for those who cannot read their namespaces. Raises RequestError if unknown."""
+    noted = (api("GET", f"configmaps/{OF_TEAMS}", namespace="mlops-ml") or {}).get("data", {})
+    if time.time() - float(noted.get("time", 0)) > _OUTDATED:
+        raise unavailable("the keeper of the ML services has not reported which of them the teams use")
+    return User("teams", "a team", noted["addresses"])

@@ -1,6 +1,6 @@
 """Watches the pods of `mlops` in the users' namespaces, so that no node keeper needs a right to them.
 
-It frees those on lost nodes, and publishes the images that each node has to keep.
+It frees those on lost nodes, and publishes the images that each node has to keep and the weights that teams use.
 """
 
 import json
@@ -14,6 +14,7 @@ from mlops_infra.pod.common.job import ID, STARTS, has_ended
 from mlops_infra.pod.common.lost_pods import free_lost_pods
 from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
 from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.node_cache.weight_copies import OF_TEAMS, addresses_in, read_users
 
 _LABELS = {ID, STARTS, ENDPOINT}
 """A pod of `mlops` has one of these. Other pods stay on a lost node: it may only be cut off, and a StatefulSet must not
@@ -50,6 +51,19 @@ def publish_needed_images(api: Api, settings: Json, _: Json) -> None:
                 by_node.setdefault(pod["spec"].get("nodeName", ""), set()).update(one["image"] for one in containers)
     text = json.dumps({node: sorted(images) for node, images in by_node.items()}, sort_keys=True)
     api.patch(path_of(f"configmaps/{NEEDED_IMAGES}"), {"data": {"json": text}})
+
+
+def publish_weights_of_teams(api: Api, settings: Json, _: Json) -> None:
+    """Notes the copies of weights in common buckets that teams use, so that no release deletes them."""
+    began = time.time()
+    apis = [Api(team) for team in settings["teams"]]
+
+    def items(kind: str, label: str) -> list[Json]:
+        return [item for inside in apis for item in inside("GET", kind, labelSelector=label)["items"]]
+
+    addresses = addresses_in(" ".join(user.text for user in read_users(items)))
+    common = [address for address in addresses if address.split("/")[2] not in settings["teams"]]
+    api.patch(path_of(f"configmaps/{OF_TEAMS}"), {"data": {"time": str(began), "addresses": " ".join(common)}})
 
 
 def _pods_of_mlops(api: Api, fields: str) -> Iterator[Json]:
