@@ -77,7 +77,7 @@ def _room_text(storage: Storage) -> str:
         if not storage.deleting_helps:
             lines.append(ASK_FOR_ROOM)
     elif storage.in_store is not None:
-        lines.append(f"The object store has {size_text(storage.in_store)} left for everybody.")
+        lines.append(f"The object store has {size_text(storage.in_store)} left for you.")
     return "\n".join(lines)
 
 

@@ -50,7 +50,7 @@ function storageTables(storage) {
       ["Results and other artifacts", format.size(storage.artifacts)],
       storage.bucket !== null && ["The team's bucket", format.size(storage.bucket)],
       storage.in_quota !== null && ["Left in the quota", format.size(storage.in_quota), `of ${format.size(storage.quota)}`],
-      storage.in_store !== null && ["Left for everybody", format.size(storage.in_store)]),
+      storage.in_store !== null && ["Left in the store", format.size(storage.in_store)]),
     h("div.pair",
       people.length > 0 && table("stored", [
         { title: "Person", class: "lead", cell: ([person]) => h("strong", person || "unknown") },
