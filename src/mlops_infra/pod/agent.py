@@ -49,6 +49,7 @@ from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
 from mlops_infra.pod.jobs.stored_weights import StoredWeights
 from mlops_infra.pod.jobs.sweep import RunningSweep
+from mlops_infra.pod.jobs.variables import with_values_from
 from mlops_infra.pod.measuring.monitor import Monitor
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
@@ -71,6 +72,7 @@ class Agent:
     """The life of one pod: it prepares the program, supervises it, and reports how it has ended."""
 
     def __init__(self, order: Order, program: Program) -> None:
+        order = replace(order, recipe=with_values_from(order.recipe, os.environ))
         self.order, self.recipe, self.identity = order, order.recipe, order.identity
         self.program, self.job, self.log = program, Job(order), Log(CONTROL / "log")
         self.tracking = Tracking(os.environ, retry_seconds=10)

@@ -43,6 +43,7 @@ from mlops_infra.pod.jobs.schedule import (
     run_id_of,
     secret_name,
 )
+from mlops_infra.pod.jobs.variables import texts_of, with_values_from
 
 _PAUSE = 3
 _PAUSE_AFTER_LOOKUP = 30
@@ -169,7 +170,7 @@ class Starter:
             image = launcher.newest_image(self._id, seconds=max(int(self._deadline - time.time()), 1))
             recipe = replace(self._order.recipe, kind="run", timetable=None, tags=tags, image=image)
             secret = login["data"] | own_secret.get("data", {})
-            launcher.start(self._id, recipe, secret)
+            launcher.start(self._id, with_values_from(recipe, texts_of(own_secret)), secret)
             say(f"started {self._id}")
         self._api(
             "PATCH", f"jobs/{self._own['metadata']['name']}", {"metadata": {"annotations": {HAS_STARTED: "true"}}}

@@ -28,6 +28,7 @@ from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.jobs.images import LOOKS_UP
 from mlops_infra.pod.jobs.objects import manifest
+from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.node_cache import cache
 
 SETTINGS = Settings(
@@ -68,6 +69,11 @@ def _has_label(resource, selector):
     key, _, values = re.fullmatch(r"([^= ]*)(=| in )?(.*)", selector).groups()
     value = resource["metadata"].get("labels", {}).get(key)
     return not key or (value in values.strip("()").split(",") if values else value is not None)
+
+
+def _encode_strings(secret):
+    for key, text in secret.get("stringData", {}).items():
+        secret.setdefault("data", {})[key] = b64encode(text.encode()).decode()
 
 
 class StandInKubernetes(dict):
@@ -111,6 +117,16 @@ class StandInKubernetes(dict):
         digest = name.digest or f"sha256:{self._pushes[image]:064}"
         return {"imageID": f"{name.registry}/{name.repository}@{digest}", "state": {"terminated": {}}}
 
+    def variables_of(self, container):
+        """Returns the variables of a container's `env`, with the values that the kubelet takes from Secrets."""
+        variables = {}
+        for variable in container["env"]:
+            if reference := variable.get("valueFrom", {}).get("secretKeyRef"):
+                variables[variable["name"]] = texts_of(self[f"secrets/{reference['name']}"])[reference["key"]]
+            elif "value" in variable:
+                variables[variable["name"]] = variable["value"].replace("$$", "$")
+        return variables
+
     def log(self, pod, container, **_):
         return b"the last words of the replica\n"
 
@@ -121,8 +137,7 @@ class StandInKubernetes(dict):
         body["metadata"]["namespace"] = self.namespace
         body["metadata"]["resourceVersion"] = "1"
         body.setdefault("status", {})
-        for key, text in body.get("stringData", {}).items():
-            body.setdefault("data", {})[key] = b64encode(text.encode()).decode()
+        _encode_strings(body)
         if not is_dry:
             self[name] = body
             self._control(name)
@@ -141,6 +156,7 @@ class StandInKubernetes(dict):
                 target[last] = step["value"]
         elif method == "PATCH":
             merge(self[name], body)
+            _encode_strings(self[name])
         self._control(name)
         return deepcopy(self[name])
 
@@ -257,12 +273,18 @@ class StandInPlatform:
         work = self._folder / "runs" / name / "work"
         with self._monkeypatch.context() as patch:
             self._enter_pod(patch, name, work)
+            for key, value in texts_of(self.kubernetes.get(f"secrets/{run.job}", {})).items():
+                if key.startswith("MLOPS_ENV_"):
+                    patch.setenv(key, value)
             program = agent.Program(agent.CONTROL)
             self.agent = agent.Agent(Order.from_json(pod["metadata"]["annotations"][contract.ORDER]), program)
             log = self.agent.log
             add = log.add
             patch.setattr(log, "add", lambda text: (add(text), on_output(self.agent, text)))
-            self.containers = [_start(container, work) for container in pod["spec"]["containers"][1:]]
+            self.containers = [
+                _start(container, self.kubernetes.variables_of(container), work)
+                for container in pod["spec"]["containers"][1:]
+            ]
             code = self.agent.main()
             program.skip(code)
             for container in self.containers:
@@ -299,13 +321,13 @@ class StandInPlatform:
             patch.setenv(key, value)
 
 
-def _start(container, work):
+def _start(container, env, work):
     """Starts a container's command as a process, with `work` in place of /work."""
 
     def as_the_kubelet_expands(text):
         return text.replace("$$", "$").replace("/work", str(work))
 
-    variables = {item["name"]: as_the_kubelet_expands(item["value"]) for item in container["env"] if "value" in item}
+    variables = {name: value.replace("/work", str(work)) for name, value in env.items()}
     command = map(as_the_kubelet_expands, container["command"])
     return subprocess.Popen(list(command), env=variables | {"PATH": os.defpath}, stdin=subprocess.DEVNULL)
 

@@ -25,7 +25,7 @@ DEPLOYMENT = "deployments/serve-shop"
 
 
 @pytest.fixture(autouse=True)
-def _gateways(monkeypatch):
+def _gateways(monkeypatch, platform):
     """Stands in for the gateways, each of which has had 60 more requests whenever it is asked.
 
     The program's variables STATUS, MILLISECONDS and HANGS say what has become of them. Each wait counts as 5 s.
@@ -33,7 +33,7 @@ def _gateways(monkeypatch):
     asked = Counter()
 
     def counts(pod):
-        variables = {variable["name"]: variable.get("value") for variable in pod["spec"]["containers"][0]["env"]}
+        variables = platform.kubernetes.variables_of(pod["spec"]["containers"][0])
         asked[version := pod["metadata"]["labels"]["mlops/version"]] += 1
         if "HANGS" in variables:
             return Counts(waiting=Counter({5 * (asked[version] - 1): 1}), replicas=1)
@@ -63,7 +63,7 @@ def released(platform, client, endpoint=SHOP, **env):
 
 def variables_of(platform):
     program = platform.kubernetes[DEPLOYMENT]["spec"]["template"]["spec"]["containers"][0]
-    return {variable["name"]: variable.get("value") for variable in program["env"]}
+    return platform.kubernetes.variables_of(program)
 
 
 def as_release_0_3_made_it(platform):

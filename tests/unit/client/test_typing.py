@@ -42,13 +42,13 @@ def test_a_command_as_a_readme_has_it(platform, client, write, typed, started, e
     assert (recipe["command"], recipe["env"], shlex.split(run.command)) == (
         shlex.split(started),
         env,
-        shlex.split(typed),
+        [re.sub("^([AB])=.*", r"\1=...", word) for word in shlex.split(typed)],
     )
 
 
 @pytest.mark.parametrize(
     ("typed", "message"),
-    [("A=1", "no command"), ("HF_TOKEN=hidden python", "could read"), ("'WANDB_API_KEY=hidden python'", "could read")],
+    [("A=1", "no command"), ("'python a.py WANDB_API_KEY=hidden'", "could read")],
 )
 def test_variables_alone_and_secrets_are_refused(client, typed, message):
     with pytest.raises(InfraError, match=message) as raised:

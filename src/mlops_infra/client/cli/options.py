@@ -21,9 +21,7 @@ GPUS = typer.Option(
 CPUS = typer.Option(None, "--cpus", metavar="N", help="CPUs to reserve. It may use idle ones too.")
 MEMORY = typer.Option(None, "--memory", metavar="SIZE", help="Memory to reserve, such as 16G. This is also its limit.")
 TIME = typer.Option(None, "--time", metavar="SPAN", help="Stop it after this time, such as 90m, 12h or 2d.")
-ENV = typer.Option(
-    [], "--env", "-e", metavar="NAME=VALUE", help="Set an environment variable; others can read it (repeatable)."
-)
+ENV = typer.Option([], "--env", "-e", metavar="NAME=VALUE", help="Set an environment variable (repeatable).")
 SECRET = typer.Option([], "--secret", metavar="NAME", help="Pass this environment variable as a secret (repeatable).")
 ENV_FILE = typer.Option(
     [], "--env-file", metavar="FILE", help="Pass the variables of this file, such as .env, as secrets (repeatable)."

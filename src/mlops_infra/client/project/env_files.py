@@ -57,7 +57,7 @@ class EnvFiles:
 
     def tags(self) -> dict[str, str]:
         """Returns the tag that names the ordinary settings, so that a result is not withheld for a model's name."""
-        settings = [name for name in sorted(self.secrets) if not _is_credential(name, self.secrets[name])]
+        settings = [name for name in sorted(self.secrets) if not is_credential(name, self.secrets[name])]
         return {SETTINGS_TAG: ",".join(settings)} if settings else {}
 
     def secrets_for_repeating(self, names: list[str], say: Callable[[str], None]) -> Mapping[str, str]:
@@ -71,7 +71,7 @@ class EnvFiles:
 NO_ENV_FILES = EnvFiles()
 
 
-def _is_credential(name: str, value: str) -> bool:
+def is_credential(name: str, value: str) -> bool:
     if _NAME_OF_A_CREDENTIAL.search(name) or _LOGIN_IN_A_VALUE.search(value):
         return True
     return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)

@@ -13,10 +13,10 @@ from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.windows_files import SHELL_SUFFIXES, may_be_script
 
 SOURCE = ("source", ".")
-_SHELLS = ("sh", "bash", "dash", "zsh")
+SHELLS = ("sh", "bash", "dash", "zsh")
 _HERE_DOCUMENT = re.compile(r"""(?<!<)<<-? *\\?(["']?)([A-Za-z_]\w*)\1(.*)((?:\n.*)*?\n\t*\2$)""", re.MULTILINE)
 # shlex forgets the quotes, and so takes a ";" in them for the end of a command.
-_TOKEN = re.compile(
+TOKEN = re.compile(
     r"""\#.* | \\\n | (?P<end> && | \|\| | &(?!>) | [;|()\n] )
     | (?P<word> (?: [$=]\((?:[^()]|\([^()]*\))*\) | \$\{[^}]*\} | `[^`]*` | '[^']*' | "(?:\\[\s\S]|[^"\\])*"
                   | [<>]& | &> | \\. | [^\s;&|()\\] )+ )""",
@@ -46,7 +46,7 @@ def certain_calls(tree: Tree, arguments: Sequence[str]) -> list[Call]:
     seen = set[str]()
     for call in calls:
         program, *rest = call.words
-        is_shell = posixpath.basename(program) in _SHELLS
+        is_shell = posixpath.basename(program) in SHELLS
         if is_shell and len(rest) > 1 and re.fullmatch(r"-[a-z]*c", rest[0]):
             calls += (Call(words, call.script, call.line) for _, words in _commands_in(rest[1]))
             continue
@@ -58,7 +58,7 @@ def certain_calls(tree: Tree, arguments: Sequence[str]) -> list[Call]:
         text = lenient_text_of(tree, script)
         if is_started_itself and (first_line := re.match(r"#! *(?:\S*/env +(?:-S +)?)?(\S+)", text)):
             calls.append(Call([first_line[1]], script, 1))
-            is_shell = posixpath.basename(first_line[1]) in _SHELLS
+            is_shell = posixpath.basename(first_line[1]) in SHELLS
         if is_shell or program in SOURCE or script.endswith(SHELL_SUFFIXES):
             calls += (Call(words, script, line) for line, words in _commands_in(text))
     return calls
@@ -95,7 +95,7 @@ def _split(text: str) -> Iterator[tuple[int, list[str], str]]:
     words: list[str] = []
     line = 1
     first_line = 1
-    for token in _TOKEN.finditer(f"{text}\n"):
+    for token in TOKEN.finditer(f"{text}\n"):
         if not words:
             first_line = line
         if token["word"]:

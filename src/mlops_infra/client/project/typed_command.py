@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import takewhile
 from pathlib import PurePosixPath
 
+from mlops_infra.client.project.assignments import ASSIGNMENT, conceal_values
 from mlops_infra.client.project.conda_files import PIXI, pixi_manifest, pixi_tables
 from mlops_infra.client.project.files import path_of
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.pod.common.web import Json
 
-_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
 _OF_A_SHELL = re.compile(r"[\s;&|<>$*`]")
 _DONE_ALREADY = re.compile(r"\b(poetry|pdm|pipenv) (run |install *&& *)")
 _SECRET = re.compile(r"(^|_)(TOKEN|SECRET|PASSWORD|API_?KEY|ACCESS_KEY)$")
@@ -40,14 +39,11 @@ def understood(typed: Sequence[str], tree: Tree, *, has_own_image: bool) -> Comm
     arguments, variables = list(typed), {}
     if len(arguments) == 1 and _is_line(arguments[0], tree):
         line = arguments[0] if has_own_image else _DONE_ALREADY.sub("", arguments[0])
-        _refuse_secrets(re.findall(r"(?:^|\s)(\w+)=(?![\"']?\$)", line))
+        _refuse_secrets(conceal_values(["sh", "-c", line]).arguments[2])
         return _in_a_shell(line, {}, "sh" if has_own_image else "bash")
-    if arguments[0] == "env":
-        _refuse_secrets(word.partition("=")[0] for word in takewhile(_ASSIGNMENT.fullmatch, arguments[1:]))
-    while arguments and (assignment := _ASSIGNMENT.fullmatch(arguments[0])):
+    while arguments and (assignment := ASSIGNMENT.fullmatch(arguments[0])):
         variables[assignment[1]] = assignment[2]
         del arguments[0]
-    _refuse_secrets(variables)
     packages = []
     if not has_own_image and len(arguments) > 2 and arguments[0] in _RUNNERS and arguments[1] == "run":
         is_pixi = arguments[0] == "pixi"
@@ -63,7 +59,9 @@ def understood(typed: Sequence[str], tree: Tree, *, has_own_image: bool) -> Comm
     return Command(arguments, variables, arguments, packages)
 
 
-def _refuse_secrets(names: Iterable[str]) -> None:
+def _refuse_secrets(line: str) -> None:
+    """Raises UsageError for a credential that would stay in a line for the shell."""
+    names = re.findall(r"(?:^|\s)(\w+)=(?![\"']?\$)", line)
     if name := next(filter(_SECRET.search, names), None):
         remedy = f"Take it out of the command: export {name}=…, and add --secret {name}."
         raise UsageError(f"Others could read the value of {name} in the command", remedy=remedy)

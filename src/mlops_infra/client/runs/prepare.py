@@ -14,6 +14,7 @@ from mlops_infra.client.base.login import home, outer_run
 from mlops_infra.client.base.run_options import Options
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.as_of import COMMIT
+from mlops_infra.client.project.assignments import conceal_values, shown_command
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.env_files import NO_ENV_FILES, EnvFiles
 from mlops_infra.client.project.experiment import own_experiment
@@ -24,6 +25,7 @@ from mlops_infra.client.project.tree import Tree, read_tree
 from mlops_infra.client.project.typed_command import for_gpus, understood
 from mlops_infra.client.project.unsent import notices_about
 from mlops_infra.client.project.wheels import PYPI, Index
+from mlops_infra.client.runs.credentials import with_stored_credentials
 from mlops_infra.client.runs.images import refuse_deleted_image
 from mlops_infra.client.runs.inside import calls_mlops
 from mlops_infra.client.runs.runs import (
@@ -141,12 +143,16 @@ def submission_of_tree(
                 say("it has other packages than the outer run, and keeps that one's versions only where they fit")
                 pins = re.findall(r"(?m)^\S+==\S+", locks.get(PYTHON_LOCK, b"").decode())
                 recipe, locks = replace(recipe, needs=replace(recipe.needs, preferred=pins)), {}
+    concealed = conceal_values(recipe.command)
+    shown = shown_command(typed, concealed.assignments)
     recipe = replace(
         _with_experiment(recipe, tree, command.words, usual_experiment),
+        command=concealed.arguments,
+        env=recipe.env | concealed.variables,
         folder=tree.folder,
         saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
         ignored=tree.ignore_files(),
-        tags={"mlops.command": shlex.join(typed), **_source_tags(tree, command.words), **origin, **recipe.tags},
+        tags={"mlops.command": shown, **_source_tags(tree, command.words), **origin, **recipe.tags},
     )
     return Submission(
         session, recipe, Code(tree), locks, say, env_files.secrets, calls_mlops=calls_mlops(tree, command.words)
@@ -161,6 +167,7 @@ def submission_of_run(session: Session, run: Run, options: Options, say: Callabl
     recipe = recipe_of(session, run)
     if recipe.kind not in ("run", "sweep"):
         raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
+    recipe = with_stored_credentials(session, recipe)
     if recipe.sweep:
         if not all(each.has_ended for each in (run, *map(run_of, session.items("jobs", f"{PARENT}={run.id}")))):
             raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it, or stop it: mlops stop {run.id}")

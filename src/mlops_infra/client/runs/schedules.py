@@ -14,12 +14,13 @@ from cronsim import CronSimError
 
 from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.session import ExistsError, Session
+from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
 from mlops_infra.client.runs.inside import ClientArchive
 from mlops_infra.client.runs.resuming import without_default_limit
 from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
 from mlops_infra.client.runs.timetable import next_time
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.pod.common.contract import ORDER, Result, job_name_of
+from mlops_infra.pod.common.contract import ORDER, Recipe, Result, job_name_of
 from mlops_infra.pod.common.job import SCHEDULE, STARTS, exit_code_of
 from mlops_infra.pod.common.programs_release import is_schedule_outdated
 from mlops_infra.pod.common.web import Json
@@ -33,7 +34,9 @@ from mlops_infra.pod.jobs.schedule import (
     job_template,
     order_in,
     run_id_of,
+    secret_name,
 )
+from mlops_infra.pod.jobs.variables import secret_entries, texts_of, with_values_from
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,40}[a-z0-9])?")
 _LONGEST_START = 300
@@ -165,6 +168,8 @@ def renew_schedule(session: Session, name: str) -> None:
     recipe = without_default_limit(order.recipe)
     settings = session.settings
     store_programs(session)
+    if recipe.env:
+        recipe = _move_values_to_secret(session, recipe, secret_name(order))
     if recipe.client:
         archive = ClientArchive.of_this_release()
         client = archive.description(order.identity.experiment_id, recipe.client.mlflow_url)
@@ -175,6 +180,16 @@ def renew_schedule(session: Session, name: str) -> None:
     )
     step = {"op": "replace", "path": "/spec/jobTemplate", "value": job_template(order, settings)}
     session.api("PATCH", f"cronjobs/{cron_job_name(name)}", [unchanged_since(cron_job), step])
+
+
+def _move_values_to_secret(session: Session, recipe: Recipe, name: str) -> Recipe:
+    """The CronJob of release 0.5 has the values of --env itself, and the renewed one will not."""
+    if (secret := session.api("GET", f"secrets/{name}")) is None:
+        raise InfraError(f"The Secret of {recipe.name} is missing", remedy="Create the schedule again.")
+    recipe = with_credentials_tag(session, with_values_from(recipe, texts_of(secret)))
+    store_credentials(session, recipe)
+    session.api("PATCH", f"secrets/{name}", {"stringData": secret_entries(recipe.env)})
+    return recipe
 
 
 def store_programs(session: Session) -> None:

@@ -18,6 +18,7 @@ from mlops_infra.client.base.gpus import refuse_without_queue, used_on_nodes
 from mlops_infra.client.base.room import Taken, platform_requests, refuse_without_room, with_companions
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
 from mlops_infra.client.project.code import Code
+from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
 from mlops_infra.client.runs.images import digest_of
 from mlops_infra.client.runs.inside import ClientArchive, works_with
 from mlops_infra.client.runs.remove import check_not_removed, refuse_old_platform
@@ -57,6 +58,7 @@ from mlops_infra.pod.jobs.images import NodeLookup
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.jobs.schedule import cron_job
 from mlops_infra.pod.jobs.trials import Trial, read_trials, with_values
+from mlops_infra.pod.jobs.variables import secret_entries, stored_text
 from mlops_infra.pod.node_cache.source import Source
 
 _NO_LASTING_FOLDERS = (
@@ -221,6 +223,10 @@ class Submission:
             raise UsageError(f"The secret {missing[0]} is not set in this shell", remedy=remedy)
         return {name: known[name] for name in self.recipe.secrets}
 
+    def secret_entries(self) -> dict[str, str]:
+        """Returns what its Secret has for --secret and --env."""
+        return self.secret_values() | secret_entries(self.recipe.env)
+
     def draft(self, rollout: Rollout | None = None) -> Json:
         """Returns the Job, without its place in MLflow. Raises InfraError if the platform would not start it."""
         job = self._job(Identity(self.id, self.session.login.person), rollout)
@@ -251,7 +257,7 @@ class Submission:
         self.session.api(
             "POST",
             "secrets",
-            manifest("Secret", job["metadata"]["name"], stringData=self.secret_values()),
+            manifest("Secret", job["metadata"]["name"], stringData=self.secret_entries()),
             dryRun="All",
         )
         return job
@@ -284,13 +290,14 @@ class Submission:
     ) -> Json:
         """Creates the Job, and returns it."""
         tracking = self.session.tracking
-        self.recipe = with_limit_tag(self.recipe)
+        self.recipe = with_credentials_tag(self.session, with_limit_tag(self.recipe))
         self.draft(rollout)
         if self.recipe.has_program or self.recipe.sweep:
             self._warn_of_what_keeps_it_from_saving()
             self.pin_image(RUN_ACCOUNT)
         with ThreadPoolExecutor() as pool:
             uploads = [pool.submit(store_programs, self.session)]
+            uploads.append(pool.submit(store_credentials, self.session, self.recipe))
             experiment_id = self.experiment_id
             if self.code:
                 self.recipe = replace(self.recipe, code=self.code.path_in(experiment_id))
@@ -305,7 +312,7 @@ class Submission:
                 tracking.upload(f"{identity.result().artifacts}/{name}", content)
 
             try:
-                uploads.append(pool.submit(store_file, "mlops.json", self.recipe.to_json().encode()))
+                uploads.append(pool.submit(store_file, "mlops.json", stored_text(self.recipe)))
                 uploads += (pool.submit(store_file, name, content) for name, content in self.locks.items())
                 if self.code:
                     # In this thread, so that Ctrl-C ends a long upload.
@@ -376,7 +383,7 @@ class Submission:
             session.api(
                 "POST",
                 "secrets",
-                manifest("Secret", name, stringData={**logins, **more_secrets, **self.secret_values()}),
+                manifest("Secret", name, stringData={**logins, **more_secrets, **self.secret_entries()}),
             )
             created = self._post_job(job)
             owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": created["metadata"]["uid"]}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict, replace
 
+from mlops_infra.client.runs.credentials import credentials_of
 from mlops_infra.client.runs.submit import Submission
 from mlops_infra.client.serving.serving_objects import Serving
 from mlops_infra.pod.common.contract import Rollout
@@ -35,7 +36,7 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> 
     if day := serving.options.get("as_of"):
         program["as_of"] = day
     salt = ""
-    if recipe.secrets:
+    if recipe.secrets or credentials_of(recipe):
         # Viewers can read the digest, and must not be able to try passwords against it. They cannot read a Secret.
         salt = submission.session.api("GET", f"secrets/serve-{serving.name}")["metadata"]["uid"]
     asked = digest_of_values(program, options, packages, salt, submission.secret_values())

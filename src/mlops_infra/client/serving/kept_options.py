@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import shlex
 from collections.abc import Callable, Iterator
@@ -20,12 +19,16 @@ from mlops_infra.client.serving.serving_objects import OPTIONS
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.endpoint_labels import SERVES
 from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.serving.switching import version_of
 
 _OF_ENDPOINT = (*ENDPOINT_DEFAULTS, "max_replicas", "port", "health", "sticky")
 _OF_PROGRAM = ("gpus", "cpus", "memory", "env", "secrets", "packages", "python", "as_of", "image", "data")
 _ONLY_OF_COMMANDS, _ONLY_OF_MODELS = ("port", "health", "grpc", "sticky", "as_of"), ("batch",)
 _SPELLED = {"secrets": "--secret", "packages": "--with"}
+_ENV_NAMES = "env_names"
+_ENV_ENTRY = "MLOPS_ENV"
+"""The entry of a version's Secret with its --env, as JSON."""
 
 
 def lasting(endpoint: EndpointOptions, options: Options) -> Json:
@@ -37,6 +40,23 @@ def lasting(endpoint: EndpointOptions, options: Options) -> Json:
     if values["sticky"] is False:
         return _without_defaults(values) | {"sticky": False}
     return _without_defaults(values)
+
+
+def without_env(values: Json) -> Json:
+    """Returns options for the annotation of a pod.
+
+    The names of --env are also among the secrets there, so that `--keep` of release 0.5 asks for their values.
+    """
+    names = list(values.get("env", ()))
+    if not names:
+        return values
+    others = {name: value for name, value in values.items() if name != "env"}
+    return others | {_ENV_NAMES: names, "secrets": [*values.get("secrets", ()), *names]}
+
+
+def entries_for_keeping(values: Json) -> dict[str, str]:
+    """Returns what the version's Secret needs to undo `without_env`."""
+    return {_ENV_ENTRY: json.dumps(values["env"])} if "env" in values else {}
 
 
 def _without_defaults(values: Json) -> Json:
@@ -53,6 +73,8 @@ class Earlier:
         self.is_complete = bool(text)
         """Release 0.3 has left no trace of --python, --canary and --start-timeout."""
         self.values: Json = json.loads(text) if text else self._of_release_0_3()
+        if names := self.values.pop(_ENV_NAMES, None):
+            self._restore_env(names)
 
     def kept(self, endpoint: EndpointOptions, options: Options, *, is_model: bool) -> tuple[EndpointOptions, Options]:
         """Returns the options with the earlier value of each that is not given. Raises InfraError."""
@@ -74,10 +96,18 @@ class Earlier:
         return shlex.split(serves)[1:] if is_language_model([serves]) else []
 
     def secrets(self) -> dict[str, str]:
-        if not self.values.get("secrets"):
-            return {}
-        secret = self._session.api("GET", f"secrets/version-{version_of(self._template)}") or {}
-        return {name: base64.b64decode(value).decode() for name, value in secret.get("data", {}).items()}
+        return self._secret_entries() if self.values.get("secrets") else {}
+
+    def _secret_entries(self) -> dict[str, str]:
+        return texts_of(self._session.api("GET", f"secrets/version-{version_of(self._template)}") or {})
+
+    def _restore_env(self, names: list[str]) -> None:
+        if secrets := self.values.pop("secrets")[: -len(names)]:
+            self.values["secrets"] = secrets
+        if text := self._secret_entries().get(_ENV_ENTRY):
+            self.values["env"] = json.loads(text)
+        else:
+            self._problem = LookupError("the Secret with its --env is missing")
 
     def changes_to(self, now: Json) -> str:
         return "; ".join(line for name in (*_OF_ENDPOINT, *_OF_PROGRAM) for line in self._changes(name, now))

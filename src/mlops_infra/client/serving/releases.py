@@ -25,7 +25,7 @@ from mlops_infra.client.serving.endpoint_keys import Keys
 from mlops_infra.client.serving.endpoints import NAME, releases_under_way, url_of
 from mlops_infra.client.serving.gateway import Program
 from mlops_infra.client.serving.identity import with_digests
-from mlops_infra.client.serving.kept_options import Earlier, lasting
+from mlops_infra.client.serving.kept_options import Earlier, entries_for_keeping, lasting, without_env
 from mlops_infra.client.serving.language_models import (
     ENGINE_PORT,
     HEALTH,
@@ -198,7 +198,7 @@ class NewVersion:
         rollout = self._rollout(stored=f"{submission.experiment_id}/versions/{submission.id}.tar.gz")
         rollout = replace(rollout, keeps_keys=not Keys(session, self.serving.name, submission.say).create())
         rollout = with_digests(rollout, submission, self.serving)
-        if values := submission.secret_values():
+        if values := submission.secret_entries() | entries_for_keeping(self.serving.options):
             session.api("POST", "secrets", manifest("Secret", f"version-{submission.id}", labels, stringData=values))
         return run_of(submission.start(rollout, labels=labels))
 
@@ -234,9 +234,14 @@ class NewVersion:
         if recipe.weights:
             recipe = with_names(recipe, self.serving.name, _running(submission.session, self.serving.name))
         version = Version(
-            id=submission.id, stored=stored, serving=self.serving, recipe=recipe,
-            settings=submission.session.settings, gpus=submission.gpus,
-        )  # fmt: skip
+            id=submission.id,
+            stored=stored,
+            serving=replace(self.serving, options=without_env(self.serving.options)),
+            recipe=recipe,
+            settings=submission.session.settings,
+            gpus=submission.gpus,
+            in_secret=list(submission.recipe.env),
+        )
         return rollout_of(version)
 
     def _refuse_taken_host(self, host: str) -> None:

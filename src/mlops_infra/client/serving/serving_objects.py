@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from mlops_infra.client.serving import gateway
@@ -38,6 +39,7 @@ from mlops_infra.pod.jobs.objects import (
     site_variables,
     with_python_of,
 )
+from mlops_infra.pod.jobs.variables import refer_to_secret, stored_things_in
 from mlops_infra.pod.serving.counts import LONGEST_WAIT
 from mlops_infra.pod.serving.switching import NGINX, ROLLING, ROUTING, SCALE, STORED, VERSION
 
@@ -115,6 +117,8 @@ class Version:
     recipe: Recipe
     settings: Settings
     gpus: Gpus
+    in_secret: Collection[str] = ()
+    """The variables of the recipe whose values are in the version's Secret."""
 
 
 def subdomain(name: str, team: str) -> str:
@@ -254,10 +258,13 @@ def _program(version: Version) -> Json:
     if not recipe.image:
         # The release adds the other variables of the environment.
         env["PATH"] = f"{ENVIRONMENT.as_posix()}/bin:/usr/local/bin:/usr/bin:/bin"
+    if needs := " ".join(stored_things_in(name, recipe.env[name]) for name in version.in_secret).strip():
+        env["MLOPS_NEEDS"] = needs
     image = recipe.image or _own_image(version)
     program = container(
         "program", image, recipe.command, env | recipe.env, *_secrets(version), MLOPS_POD="metadata.name"
     )
+    refer_to_secret(program, version.in_secret, f"version-{version.id}")
     if version.serving.options.get("image"):
         program["imagePullPolicy"] = pull_policy(image)
     program |= program_probes(version.serving.start_timeout + version.serving.hang_timeout)
@@ -302,10 +309,12 @@ def _helper(version: Version, told: Gateway) -> Json:
 def _fetch(version: Version) -> Json:
     """Returns the init container. It reads the archive with the platform's login, and data sets with the program's."""
     recipe, settings = version.recipe, version.settings
-    env = site_variables(settings, recipe) | {key: text for key, text in recipe.env.items() if key.startswith("AWS_")}
+    for_s3 = {key: text for key, text in recipe.env.items() if key.startswith("AWS_")}
+    env = site_variables(settings, recipe) | for_s3
     env |= {OWN_LOGIN + key: text for key, text in settings.variables.items() if key.startswith("MLFLOW_")}
     command = own_program("fetch", version.stored, str(settings.cache_size), *recipe.data.values())
     fetch = container("fetch", _own_image(version), command, env | _COMPILED, *_secrets(version), POD="metadata.name")
+    refer_to_secret(fetch, for_s3.keys() & version.in_secret, f"version-{version.id}")
     fetch["envFrom"].append({"prefix": OWN_LOGIN, "secretRef": {"name": SERVING_LOGIN}})
     fetch["terminationMessagePolicy"] = "FallbackToLogsOnError"
     return fetch

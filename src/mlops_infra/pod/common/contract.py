@@ -280,6 +280,7 @@ class Recipe:
     data: dict[str, str] = field(default_factory=dict)
     """Addresses in S3, by the folder that shows them."""
     env: dict[str, str] = field(default_factory=dict)
+    """An order lacks these values, and a stored recipe the credentials among them: see pod/jobs/variables.py."""
     secrets: list[str] = field(default_factory=list)
     experiment: str = ""
     is_continued: bool = False

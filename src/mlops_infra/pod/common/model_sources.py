@@ -10,6 +10,12 @@ from urllib.parse import unquote
 
 _NAMED = re.compile(r"(?<![0-9a-f])([0-9a-f]{32})(?![0-9a-f])(?=(/[\w-]*)?)")
 _WITH_RESULTS = re.compile(r"/([0-9a-f]{32})(?:/artifacts)?(?:/(?:outputs|snapshots)(?![\w.-])|/?(?![\w./-]))")
+_ADDRESS = re.compile(r"(?:runs:|/\d+|(?=/m-))(/(?:m-)?[0-9a-f]{32}(?![0-9a-f])[\w./-]*)|^(m-[0-9a-f]{32})$")
+
+
+def mlflow_addresses_in(text: str) -> list[str]:
+    """Returns the addresses of runs and logged models from their ids on, which is all that the next two read."""
+    return ["".join(found) for found in _ADDRESS.findall(_plain(text))]
 
 
 def names_in(text: str) -> set[str]:

@@ -37,6 +37,7 @@ from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.gpu_memory import with_memory
 from mlops_infra.pod.jobs.images import NodeLookup
+from mlops_infra.pod.jobs.variables import secret_entries, stored_text
 
 _SHOWN = ("gpus", "gpu_type", "cpus", "memory", "nodes", "image", "code", "kind", "name")
 
@@ -178,12 +179,15 @@ class Launcher:
         if earlier and earlier["info"]["status"] != "RUNNING":
             return
         identity = _at(identity, earlier) if earlier else record(tracking, recipe, identity, title)
-        for name, content in {"mlops.json": recipe.to_json().encode(), **locks}.items():
+        for name, content in {"mlops.json": stored_text(recipe), **locks}.items():
             tracking.upload(f"{identity.artifacts}/{name}", content)
         order = replace(self._order, recipe=recipe, identity=identity, cache_size=settings.cache_size)
         if recipe.gpus:
             order = replace(order, placement=self._placement(recipe))
-        create(self._api, objects.manifest("Secret", order.job_name, data=dict(secret)))
+        create(
+            self._api,
+            objects.manifest("Secret", order.job_name, data=dict(secret), stringData=secret_entries(recipe.env)),
+        )
         job = objects.job(order, settings)
         add_ticket(job, os.environ.get(TICKET_VARIABLE, ""))
         hand_over(self._api, order.job_name, create(self._api, job))

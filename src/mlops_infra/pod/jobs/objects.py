@@ -7,7 +7,7 @@ import json
 import re
 import shlex
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import cache
 from pathlib import PurePosixPath
 
@@ -25,6 +25,7 @@ from mlops_infra.pod.common.short_disk import avoiding_short_disks
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.folder_mounts import add_folders
+from mlops_infra.pod.jobs.variables import refer_to_secret, without_values
 
 GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
@@ -185,10 +186,10 @@ def job(order: Order, settings: Settings, labels: Mapping[str, str] | None = Non
 
 
 def add_order(template: Json, order: Order) -> None:
-    """Gives the first container of a pod template this order as a file."""
+    """Gives the first container of a pod template this order as a file, without the values of its variables."""
     file = PurePosixPath(contract.ORDER_FILE)
     item = {"path": file.name, "fieldRef": {"fieldPath": f"metadata.annotations['{contract.ORDER}']"}}
-    template["metadata"]["annotations"][contract.ORDER] = order.to_json()
+    template["metadata"]["annotations"][contract.ORDER] = replace(order, recipe=without_values(order.recipe)).to_json()
     template["spec"]["volumes"].append({"name": "run", "downwardAPI": {"items": [item]}})
     template["spec"]["containers"][0]["volumeMounts"].append({"name": "run", "mountPath": str(file.parent)})
 
@@ -251,6 +252,7 @@ def _agent(order: Order, settings: Settings) -> Json:
     agent = container(
         "agent", with_python_of(settings.image, recipe.python), own_program("agent"), env, order.job_name, **fields
     )
+    refer_to_secret(agent, for_uv.keys() - {"MLOPS_OWN_S3"}, order.job_name)
     agent["volumeMounts"].append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
     return agent
 
@@ -280,6 +282,7 @@ def _program(order: Order, settings: Settings, grace: int) -> Json:
     if recipe.client:
         fields["MLOPS_NAMESPACE"] = "metadata.namespace"
     program = container("program", image, command, env | recipe.env, order.job_name, **fields)
+    refer_to_secret(program, recipe.env, order.job_name)
     program["resources"] = resources(recipe, order.placement, 0.5, order.placement.memory or "1Gi")
     if recipe.image:
         program["imagePullPolicy"] = pull_policy(recipe.image)

@@ -11,6 +11,7 @@ from mlops_infra.pod.common.job import SCHEDULE, STARTS, exit_code_of
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import create, derived_id, hand_over, site_settings
+from mlops_infra.pod.jobs.variables import secret_entries
 
 BY_HAND = "cronjob.kubernetes.io/instantiate"
 """The annotation of a Job that somebody has started outside the timetable, as kubectl writes it."""
@@ -25,7 +26,7 @@ def cron_job_name(name: str) -> str:
 
 
 def secret_name(order: Order) -> str:
-    """Returns the name of the Secret with the values of --secret. Each version of a schedule has its own."""
+    """Returns the name of the Secret with the values of --secret and --env. Each version of a schedule has its own."""
     return f"scheduled-{order.identity.id}"
 
 
@@ -83,7 +84,7 @@ def cron_job(order: Order, settings: Settings) -> Json:
 def set_up_schedule(order: Order, api: Api) -> None:
     """Creates the schedule, or changes the one with its name, which stays paused if it is. This can be repeated."""
     wanted, own = cron_job(order, site_settings()), api("GET", f"secrets/{order.job_name}")
-    values = {name: own["data"][name] for name in order.recipe.secrets}
+    values = {name: own["data"][name] for name in (*order.recipe.secrets, *secret_entries(order.recipe.env))}
     create(api, objects.manifest("Secret", secret_name(order), {SCHEDULE: order.recipe.name}, data=values))
     present = create(api, wanted)
     hand_over(api, secret_name(order), present)

@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from mlops_infra.pod.common.contract import Recipe
 from mlops_infra.pod.common.job import PARENT_TAG
@@ -36,12 +37,13 @@ def names_in(text: str) -> set[str]:
     return set(_PLACE.findall(text))
 
 
+def with_places_filled(text: str, values: Mapping[str, str]) -> str:
+    return _PLACE.sub(lambda place: values.get(place[1], place[0]), text)
+
+
 def with_values(recipe: Recipe, values: Mapping[str, str]) -> Recipe:
     """Returns the recipe of one run of a sweep. No value has a character that a shell would read."""
-
-    def filled(text: str) -> str:
-        return _PLACE.sub(lambda place: values.get(place[1], place[0]), text)
-
+    filled = partial(with_places_filled, values=values)
     tags = recipe.tags | {f"mlops.each.{name}": value for name, value in values.items()}
     return replace(
         recipe,
