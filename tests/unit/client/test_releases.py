@@ -251,7 +251,8 @@ def test_an_endpoint_of_release_0_3_keeps_its_options_and_is_not_given_keys_that
         platform.kubernetes[DEPLOYMENT]["spec"]["template"]["metadata"]["annotations"]["mlops/options"]
     )
     assert options.pop("image").startswith("debian")
-    assert options == {"replicas": 3, "port": 8000, "health": "/up", "env": {"A": "1"}}
+    assert options == {"replicas": 3, "port": 8000, "health": "/up", "env_names": ["A"], "secrets": ["A"]}
+    assert variables_of(platform)["A"] == "1"
     client.add_key("shop", "app")
     with pytest.raises(InfraError, match="would refuse keys of app"):
         client.rollback("shop")
