@@ -24,6 +24,9 @@ E = os.environ
 TRUST = ssl.create_default_context(cafile=E["MLFLOW_TRACKING_SERVER_CERT_PATH"])
 MLFLOW = urlsplit(E["MLFLOW_TRACKING_URI"]).netloc
 REGISTRY = MLFLOW.replace("mlflow.", "registry.")
+TEAM = E.get("MLFLOW_WORKSPACE", "")
+FOLDER = f"{TEAM}/" if TEAM else ""
+"""Where the login may push images."""
 LOGIN = base64.b64encode(f"{E['MLFLOW_TRACKING_USERNAME']}:{E['MLFLOW_TRACKING_PASSWORD']}".encode()).decode()
 
 
@@ -78,7 +81,7 @@ def log_run(acknowledged, timeout=60):
 
 
 def push_layer(name):
-    place = request(REGISTRY, "POST", f"/v2/{name}/blobs/uploads/")[0].headers["Location"]
+    place = request(REGISTRY, "POST", f"/v2/{FOLDER}{name}/blobs/uploads/")[0].headers["Location"]
     request(REGISTRY, "PUT", f"{place}&digest={digest_of(name)}", content_of(name), "application/octet-stream")
 
 
@@ -86,7 +89,7 @@ def digest_of(name):
     return f"sha256:{hashlib.sha256(content_of(name)).hexdigest()}"
 
 
-def put_object(name, bucket="datasets"):
+def put_object(name, bucket=TEAM or "datasets"):
     boto3.client("s3").put_object(Bucket=bucket, Key=name, Body=content_of(name))
 
 
@@ -110,9 +113,9 @@ def lost(file):
         if kind == "artifact":
             return request(MLFLOW, "GET", artifact(name))[1] == content_of(name)
         if kind == "layer":
-            return request(REGISTRY, "GET", f"/v2/{name}/blobs/{digest_of(name)}")[1] == content_of(name)
+            return request(REGISTRY, "GET", f"/v2/{FOLDER}{name}/blobs/{digest_of(name)}")[1] == content_of(name)
         if kind == "object":
-            return boto3.client("s3").get_object(Bucket="datasets", Key=name)["Body"].read() == content_of(name)
+            return boto3.client("s3").get_object(Bucket=TEAM or "datasets", Key=name)["Body"].read() == content_of(name)
         return bool(mlflow(f"runs/get?run_id={name}")["run"]["data"].get("metrics")) or kind == "run"
 
     return [one for one in json.loads(Path(file).read_text()) if outcome(is_there, *one) is not True]

@@ -96,23 +96,23 @@ def register(source, **more):
     return name
 
 
-def push():
+def push(name):
     """Pushes an image without layers, and returns the path of its manifest."""
     config = json.dumps({"os": "linux", "architecture": "amd64", "author": new_name()}).encode()
     digest = f"sha256:{hashlib.sha256(config).hexdigest()}"
-    place = http("POST", f"{REGISTRY}/v2/roles/blobs/uploads/", b"")[0]["Location"]
+    place = http("POST", f"{REGISTRY}/v2/{name}/blobs/uploads/", b"")[0]["Location"]
     http("PUT", f"{REGISTRY}{place}&digest={digest}", config, "application/octet-stream")
     described = {"mediaType": "application/vnd.oci.image.config.v1+json", "digest": digest, "size": len(config)}
     manifest = json.dumps({"schemaVersion": 2, "mediaType": MANIFEST, "config": described, "layers": []}).encode()
-    stored = http("PUT", f"{REGISTRY}/v2/roles/manifests/{new_name()}", manifest, MANIFEST)[0]
-    return f"/v2/roles/manifests/{stored['Docker-Content-Digest']}"
+    stored = http("PUT", f"{REGISTRY}/v2/{name}/manifests/{new_name()}", manifest, MANIFEST)[0]
+    return f"/v2/{name}/manifests/{stored['Docker-Content-Digest']}"
 
 
 def prepare():
     data = experiment_with_run()
     S3.put_object(Bucket=TEAM or "datasets", Key="roles/theirs", Body=b"theirs")
     source = f"mlflow-artifacts:/{TEAM and f'workspaces/{TEAM}/'}{data['folder']}"
-    return data | {"model": register(source, run_id=data["run"]), "image": push()}
+    return data | {"model": register(source, run_id=data["run"]), "image": push(f"{TEAM}/roles".lstrip("/"))}
 
 
 def actions(domain, theirs):
@@ -188,8 +188,8 @@ def actions(domain, theirs):
         "create a bucket": [lambda: S3.create_bucket(Bucket=new_name())],
         # With the right to do so, the answer would be that it is not empty.
         "delete a bucket": [lambda: S3.delete_bucket(Bucket="datasets")],
-        "pull images": [lambda: http("GET", REGISTRY + theirs["image"])],
-        "push and delete images": [lambda: http("DELETE", REGISTRY + push())],
+        "pull common images": [lambda: http("GET", REGISTRY + theirs["image"])],
+        "push and delete common images": [lambda: http("DELETE", REGISTRY + push("roles"))],
     }
 
 
@@ -260,6 +260,9 @@ def team_actions(domain, team, theirs):
         ],
         "read the bucket": [lambda: S3.get_object(Bucket=team, Key="roles/theirs")["Body"].read(100)],
         "write to the bucket": [lambda: store(team, 1)],
+        "pull the images": [lambda: http("GET", REGISTRY + theirs["image"])],
+        "push and delete the images": [lambda: http("DELETE", REGISTRY + push(f"{team}/roles"))],
+        "run the images": [lambda: create("run", "image", f"--image=registry.{domain}/{team}/roles", namespace=HOME)],
     }
     if team == "speech":
         found["exceed the quota"] = [lambda: store(team, 51 * 2**20)]

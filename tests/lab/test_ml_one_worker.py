@@ -83,8 +83,7 @@ def test_a_team_has_its_own_workspace(lab, tmp_path):
     written = member.does("write", "team")
     file.write_text(json.dumps(written))
     assert member.does("lost", file) == []
-    # The last one is an object in `ml.buckets`, which all share.
-    assert User.granted(lab, "other").does("lost", file) == written[:-1]
+    assert User.granted(lab, "other").does("lost", file) == written
 
 
 def test_a_member_has_data_and_a_shell(lab):

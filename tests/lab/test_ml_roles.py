@@ -20,12 +20,16 @@ pytestmark = [
     pytest.mark.timeout(3600),
     pytest.mark.covers(
         "addons/ml/former_team.py",
+        "addons/ml/image_rules.py",
         "addons/ml/login.py",
         "addons/ml/logins.py",
         "addons/ml/programs/keeper/logins.py",
         "addons/ml/programs/server/operators.py",
         "addons/ml/programs/server/places.py",
         "addons/ml/programs/server/workspaces.py",
+        "addons/ml/registry.py",
+        "addons/ml/templates/manifests/image-policy.yaml.j2",
+        "addons/ml/templates/registry-gate.cfg.j2",
         "app/access",
         "docs/how-to/access.md",
     ),
@@ -164,7 +168,13 @@ def test_a_team_that_leaves_keeps_its_data_until_it_is_deleted(lab, tmp_path):
     up(lab)
     member, file = User.granted(lab, "sam", "operator", "--team", "third"), tmp_path / "written.json"
     file.write_text(json.dumps(written := member.does("write", "team")))
-    client(member, "prepare")
+    image = json.loads(client(member, "prepare"))["image"]
+    outsider = User.granted(lab, "outsider")
+
+    def status_of_image():
+        login = '--cacert "$REGISTRY_CA" -u "$REGISTRY_USER:$REGISTRY_PASSWORD"'
+        curl = f'curl -s {login} -o /dev/null -w "%{{http_code}}" "https://$REGISTRY{image}"'
+        return outsider.run("sh", "-c", curl).stdout
 
     configure(lab.config, teams=others)
     member.kubectl("create", "job", "busy", "--image=none")
@@ -174,6 +184,7 @@ def test_a_team_that_leaves_keeps_its_data_until_it_is_deleted(lab, tmp_path):
     up(lab)
     assert member.does("lost", file) == written and "Forbidden" in member.run("kubectl", "get", "pods").stderr
     assert "third" in keeper(lab, "list(store.buckets())")
+    assert status_of_image() == "403"
 
     lab.json("ml", "delete-team-data", "third", "--yes")
     assert "third" not in keeper(lab, "list(store.buckets())") and "third" not in lab.kubectl("get namespaces,pv")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from mlops_infra.mirror.versions import Versions
 
-__all__ = ["APISERVER", "ETCD", "ETCDCTL", "KUBEADM", "KUBECTL", "VICTORIA_LOGS"]
+__all__ = ["APISERVER", "ETCD", "ETCDCTL", "KUBEADM", "KUBECTL", "REGISTRY", "VICTORIA_LOGS"]
 
 _PRODUCTS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "mlops-infra/lab/products"
 
@@ -29,4 +29,5 @@ ETCDCTL = _built("etcdctl", "etcdctl", Versions().etcd)
 APISERVER = _built("kubernetes", "kube-apiserver", Versions().kubernetes)
 KUBEADM = _built("kubernetes", "kubeadm", Versions().kubernetes)
 KUBECTL = _built("kubernetes", "kubectl", Versions().kubernetes)
+REGISTRY = _built("distribution", "registry", Versions().distribution)
 VICTORIA_LOGS = next(_PRODUCTS.glob("victorialogs-*/victoria-logs"), None)

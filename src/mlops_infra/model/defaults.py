@@ -68,6 +68,12 @@ ARRIVING: tuple[Arriving, ...] = (
         declined_by=None,
         applies=lambda cluster: cluster.has_monitoring,
     ),
+    Arriving(
+        "ml.shared_images",
+        "only its team can pull or run a new image with the name TEAM/…",
+        declined_by=["*"],
+        applies=lambda cluster: cluster.ml.registry and bool(cluster.teams),
+    ),
     Arriving("backup.schedule.enabled", "the masters back up etcd every night"),
 )
 
@@ -78,6 +84,13 @@ KEPT: tuple[Kept, ...] = (
     Kept("logging.store", "none"),
     Kept("monitoring.replicas", 1, lambda cluster: cluster.has_monitoring),
     Kept("containerd.max_open_files", None),
+    Kept("ml.image_writers", lambda cluster: list(cluster.team_names), lambda cluster: cluster.ml.registry),
+    Kept(
+        "ml.bucket_writers",
+        lambda cluster: {bucket: list(cluster.team_names) for bucket in cluster.ml.buckets},
+        lambda cluster: cluster.ml.has_object_store,
+    ),
+    Kept("ml.team_reserve", 0, lambda cluster: cluster.ml.has_object_store and len(cluster.teams) > 1),
     Kept("ml.idle_gpus", None, lambda cluster: cluster.ml.queue),
     Kept("ml.fair_between_people", earlier=False, applies=lambda cluster: cluster.ml.queue),
     Kept("ml.quotas_count_artifacts", earlier=False, applies=lambda cluster: cluster.ml.has_stores),

@@ -70,6 +70,7 @@ class Store:
         self.network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
         self.settings = {"garage": {"garage": 3}, "store": "garage", "limit": 2**30, "logins": ["s3"]}
         self.settings |= {"own_buckets": ["mlflow", "images"], "buckets": ["datasets"], "teams": [], "quotas": {}}
+        self.settings |= {"writers": {}, "reserve": 10}
 
     def start(self, number):
         home, host = self.directory / str(number), f"{self.network}.{number + 1}"
@@ -224,7 +225,7 @@ def test_a_team_has_a_bucket_with_a_quota_which_stays_until_it_is_deleted(store)
     store.settings |= {"teams": ["vision", "speech"], "quotas": {"speech": 2**20}}
     store.set_up()
     sam, big = store.grant("sam", "operator", team="speech"), {"Bucket": "speech", "Key": "a", "Body": bytes(2**21)}
-    until(lambda: [may(sam, name) for name in ("speech", "vision", "datasets")] == ["rw", "", "rw"], 10)
+    until(lambda: [may(sam, name) for name in ("speech", "vision", "datasets")] == ["rw", "", "r"], 10)
     with pytest.raises(ClientError, match="quota"):
         sam.put_object(**big)
     store.noted["quotas"] = "off"
@@ -236,13 +237,49 @@ def test_a_team_has_a_bucket_with_a_quota_which_stays_until_it_is_deleted(store)
     with pytest.raises(SystemExit, match="in use"):
         buckets.delete(store, store.settings, "speech")
 
-    for teams, expected in ((["vision"], ""), (["vision", "speech"], "rwrw"), (["vision"], "")):
+    for teams, expected in ((["vision"], ""), (["vision", "speech"], "rwr"), (["vision"], "")):
         store.settings["teams"] = teams
         logins.update(store, store.settings)
         until(lambda expected=expected: may(sam, "speech") + may(sam, "datasets") == expected, 10)
     for _ in range(2):
         buckets.delete(store, store.settings, "speech")
     assert garage.working(store, "garage").buckets().keys() == {"mlflow", "images", "datasets", "vision"}
+
+
+def test_only_the_named_teams_write_to_a_common_bucket(store):
+    store.settings |= {"teams": ["vision", "speech"], "buckets": ["datasets", "models"]}
+    store.settings["writers"] = {"datasets": ["vision"], "models": ["speech"]}
+    store.set_up()
+    members = [("operator", "vision"), ("viewer", "vision"), ("operator", "speech"), ("operator", "")]
+    clients = [store.grant(f"{role}{team}", role, team=team) for role, team in members]
+
+    def all_rights():
+        return [f"{may(client, 'datasets')} {may(client, 'models')}" for client in clients]
+
+    until(lambda: all_rights() == ["rw r", "r r", "r rw", "rw rw"], 10)
+    with pytest.raises(ClientError, match="AccessDenied"):
+        clients[2].delete_object(Bucket="datasets", Key="probe")
+    store.settings["writers"] = {}
+    logins.update(store, store.settings)
+    until(lambda: all_rights() == ["r r", "r r", "r r", "rw rw"], 10)
+
+
+def test_a_team_fills_the_store_but_for_the_reserve_of_the_others(store):
+    store.settings |= {"teams": ["vision", "speech"], "limit": 10**6, "writers": {"datasets": ["vision"]}}
+    store.set_up()
+    ada = store.grant("ada", "operator", team="vision")
+    sam = store.grant("sam", "operator", team="speech")
+    until(lambda: may(ada, "vision") == may(sam, "speech") == "rw", 10)
+    ada.put_object(Bucket="vision", Key="most", Body=bytes(880_000))
+    until(lambda: store.watch() or store.memory["metrics"]['store_bytes{bucket="vision"}'] == 880_000)
+    for bucket in ("vision", "datasets"):
+        with pytest.raises(ClientError, match="quota is reached"):
+            ada.put_object(Bucket=bucket, Key="more", Body=bytes(100_000))
+    sam.put_object(Bucket="speech", Key="all the rest", Body=bytes(115_000))
+    sam.delete_object(Bucket="speech", Key="all the rest")
+    store.settings["reserve"] = 0
+    until(lambda: store.watch() or garage.working(store, "garage").buckets()["vision"]["quotas"]["maxSize"] == 10**6)
+    ada.put_object(Bucket="vision", Key="more", Body=bytes(100_000))
 
 
 def test_all_buckets_together_stay_within_the_limit_and_a_full_disk_stops_writes(store, monkeypatch):
@@ -558,6 +595,20 @@ def test_objects_keep_their_headers_and_metadata_also_if_an_earlier_release_has_
         done = script("load-objects")
         assert (done.returncode, done.stderr) == (0, "")
         assert {key: described(s3, key) for key in keys} == wanted
+
+
+def test_an_overwrite_that_keeps_its_size_and_an_old_checksum_reaches_the_dump(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    metadata = {"md5chksum": base64.b64encode(hashlib.md5(b"old").digest()).decode()}
+    for content in (b"old", b"new"):
+        # rclone reads that metadata only if an object was uploaded in parts.
+        upload = {"Bucket": "datasets", "Key": "set"}
+        upload["UploadId"] = s3.create_multipart_upload(**upload, Metadata=metadata)["UploadId"]
+        part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=content)["ETag"]}
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+        assert script("save").returncode == 0
+        assert script.files("datasets") == {"set": content}
 
 
 def test_odd_metadata_fails_neither_a_dump_nor_its_load(store):

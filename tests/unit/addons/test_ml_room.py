@@ -8,7 +8,14 @@ from botocore.exceptions import ClientError
 
 from ml_cluster import cluster
 from mlflow_programs import MemoryS3
-from mlops_infra.addons.ml.programs.keeper.room_report import bucket_caps, disk_report, report_of
+from mlops_infra.addons.ml.programs.keeper.room_report import (
+    bucket_caps,
+    disk_report,
+    kept_from_buckets,
+    report_of,
+    reserve_of,
+)
+from mlops_infra.addons.ml.programs.reserve import kept_from
 from mlops_infra.addons.ml.programs.server import room, sizes
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.addons.ml.programs.server.sizes import UnknownError
@@ -114,6 +121,38 @@ def test_a_full_team_still_stores_what_ends_a_run(server):
         assert not server.room.refusal(f"{RUN}/{name}", 2**20)
     for name, size in {"snapshots/packs-0/a": 1, "model": None, "logs/pod/weights": 2**21}.items():
         assert obstacle(RequestError("", 400, server.room.refusal(f"{RUN}/{name}", size))) == QUOTA_IS_USED_UP
+
+
+def test_the_team_that_has_filled_the_store_leaves_the_reserve_to_the_other(server):
+    unlimited = {"quota": None, "counts_artifacts": False}
+    teams = {"vision": unlimited | {"bucket": 650}, "speech": unlimited | {"bucket": 0}}
+    server.room.take_report({"room": 150, "reserve": 100, "teams": teams})
+    assert [server.room.left_for(name).in_store for name in ("vision", "speech", "default")] == [50, 150, 150]
+    assert not server.room.refusal(f"{RUN}/new", 50)
+    said = server.room.refusal(f"{RUN}/new", 51)
+    assert "reserved for other teams" in said and obstacle(RequestError("", 400, said)) == QUOTA_IS_USED_UP
+    assert not server.room.refusal(f"{RUN}/logs/pod/000", 51)
+    assert not server.room.refusal("workspaces/speech/2/b/artifacts/new", 150)
+
+
+@pytest.mark.parametrize(
+    ("vision", "speech", "free", "kept"),
+    [(0, 0, 1000, [100, 100]), (700, 200, 100, [100, 0]), (460, 440, 100, [60, 40]), (950, 0, 50, [50, 0])],
+)
+def test_the_reserve_is_open_to_a_team_up_to_an_equal_share(vision, speech, free, kept):
+    used = {"vision": vision, "speech": speech}
+    assert [kept_from(team, used, free, 100) for team in used] == kept
+
+
+def test_a_teams_artifacts_count_when_its_bucket_is_kept_from_the_reserve():
+    buckets = {name: {"bytes": 0, "unfinishedMultipartUploadBytes": 0} for name in ("mlflow", "vision", "speech")}
+    buckets["mlflow"]["bytes"] = 900
+    settings = {"teams": ["vision", "speech"], "buckets": ["datasets"], "reserve": 10}
+    assert reserve_of(settings, buckets, 100) == 100
+    assert reserve_of(settings | {"teams": ["vision"]}, buckets, 100) == 0
+    kept = kept_from_buckets(settings, buckets, {"vision": 900}, 100, 100)
+    assert kept == {"vision": 100, "speech": 0, "datasets": 50, "images": 50}
+    assert kept_from_buckets(settings, buckets, None, 100, 100)["vision"] == 100
 
 
 def test_the_quota_of_an_earlier_file_is_only_that_of_the_bucket(server):

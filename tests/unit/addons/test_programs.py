@@ -217,7 +217,7 @@ def test_the_keeper_watches_and_serves_metrics(objects, tmp_path, api, start):
     start(Container(objects, "keeper", tmp_path, {9100: port}))
     watched = {
         "/api/v1/namespaces/mlops-ml/pods",
-        "/api/v1/namespaces/mlops-ml/secrets/registry-nodes",
+        "/api/v1/namespaces/mlops-ml/secrets/registry-keeper",
         "/apis/apps/v1/deployments",
         "/apis/batch/v1/cronjobs",
         "/apis/batch/v1/jobs",

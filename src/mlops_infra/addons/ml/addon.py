@@ -13,8 +13,9 @@ from mlops_infra.addons.ml.database import OPERATOR, restart_warnings
 from mlops_infra.addons.ml.disks import disk_findings
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.guards import refusals
+from mlops_infra.addons.ml.image_rules import with_noted_images
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
-from mlops_infra.addons.ml.registry import REGISTRY
+from mlops_infra.addons.ml.registry import REGISTRY, catalogue_in, catalogue_probes
 from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, public_host, secret_sources
 from mlops_infra.addons.ml.stages import STORES, own_stores, stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, PHASE, hosts_phase
@@ -105,7 +106,9 @@ class MlServices(
         return replace(context, texts={**context.texts, **texts})
 
     def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
-        return (*STORE_PROBES, *garage_nodes.probes(cluster), *own_stores(cluster)) if self.is_on(cluster) else ()
+        if not self.is_on(cluster):
+            return ()
+        return *STORE_PROBES, *garage_nodes.probes(cluster), *own_stores(cluster), *catalogue_probes(cluster)
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
         return refusals(cluster, api, request.rotate) if self.is_on(cluster) else ()
@@ -139,7 +142,8 @@ class MlServices(
         return STORE_PROBES
 
     def as_running(self, cluster: Cluster, api: Facts, *, is_new: bool) -> Cluster:
-        return as_observed(cluster.with_ml_store("") if is_new else cluster, api)
+        running = as_observed(cluster.with_ml_store("") if is_new else cluster, api)
+        return with_noted_images(running, api, catalogue_in(cluster, api))
 
     def notes(self, cluster: Cluster, site: Site) -> Mapping[Path, str]:
         return {site.object_store: f"{cluster.ml_store}\n"} if cluster.ml.has_object_store else {}

@@ -51,6 +51,8 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
             parts.append("bucket")
         if ml.tracking:
             parts.append("workspace")
+        if ml.registry:
+            parts.append("images")
         return TeamData(self.team, tuple(parts), Revocation(grants, register.at, register.addons))
 
     def apply(self, platform: Platform, person: Person, planned: TeamData) -> TeamDataDeleted:
@@ -74,6 +76,9 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
             if "bucket" in planned.parts:
                 person.note("· deleting the bucket")
                 admin.tool("keeper", "buckets", "delete", team, deadline=LONGEST)
+            if "images" in planned.parts:
+                person.note("· deleting the images")
+                admin.tool("keeper", "images", "delete", team, deadline=LONGEST)
             if "caches" in planned.parts:
                 person.note("· deleting the caches")
                 self._delete_caches(platform, admin)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from mlops_infra.addons.ml.garage import peers_digest
+from mlops_infra.addons.ml.image_rules import owners, shared_patterns
 from mlops_infra.addons.ml.registry import REGISTRY, registry_address
 from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores, instances_of, public_host
 from mlops_infra.addons.ml.tracking import FREEING_KEY
@@ -61,7 +62,12 @@ def _settings(stores: Stores) -> Manifest:
         "watchers": [name for name, is_on in watchers.items() if is_on],
         "logins": [name for name, is_on in logins.items() if is_on],
         "port": _PORT,
-        "registry": {"host": public_host(cluster, REGISTRY.name), "url": f"http://{registry_address(cluster)}"},
+        "registry": {
+            "host": public_host(cluster, REGISTRY.name),
+            "url": f"http://{registry_address(cluster)}",
+            "owners": owners(cluster),
+            "shared": shared_patterns(cluster),
+        },
         "replicas": cluster.ml_replicas,
         "store": cluster.ml_store,
         "garage": garage,
@@ -69,6 +75,8 @@ def _settings(stores: Stores) -> Manifest:
         "limit": int(quantity(ml.volume)),
         "own_buckets": list(OWN_BUCKETS),
         "buckets": list(ml.buckets),
+        "writers": ml.bucket_writers,
+        "reserve": ml.team_reserve,
         "teams": list(cluster.team_names),
         "namespaces": list(cluster.user_namespaces),
         "quotas": {team.name: int(quantity(team.storage)) for team in cluster.teams if team.storage},

@@ -50,7 +50,7 @@ def seaweedfs_objects(stores: Stores) -> tuple[Manifest, ...]:
 
 
 def _files(stores: Stores) -> dict[str, str]:
-    """Flannel enforces no NetworkPolicy, so every port needs a token, a key or the certificate."""
+    """Users' pods can connect to it, so every port needs a token, a key or the certificate."""
     database = stores.database
     pair = {"cert": f"{_SETTINGS}/tls.crt", "key": f"{_SETTINGS}/tls.key"}
     tokens = {

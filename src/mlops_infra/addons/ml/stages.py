@@ -10,10 +10,11 @@ from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects, operator_objects
 from mlops_infra.addons.ml.dump import client_objects, dump_objects
 from mlops_infra.addons.ml.dump_timer import dump_before_migration
+from mlops_infra.addons.ml.image_rules import notes_on_images
 from mlops_infra.addons.ml.keeper import keeper_objects
 from mlops_infra.addons.ml.login import node_keeper_login, schedule_logins, serving_logins
 from mlops_infra.addons.ml.object_store import object_store_objects, servers_of
-from mlops_infra.addons.ml.registry import node_login, registry_objects
+from mlops_infra.addons.ml.registry import own_logins, registry_objects
 from mlops_infra.addons.ml.salts import SALTS
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump
 from mlops_infra.addons.ml.tool import tool
@@ -94,6 +95,9 @@ def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     if is_on and cluster.workbench.enabled:
         expected = tool(cluster, "expect", SALTS, cluster.ml.running.salts)
         before += (Shell("check the logins of served models", kubectl_prelude() + expected, 120),)
+    if is_on and cluster.ml.registry:
+        words = (word for note in notes_on_images(cluster).items() for word in note)
+        before += (Shell("note the owners of images", kubectl_prelude() + tool(cluster, "extend", *words), 120),)
     data = ApiObjects(STORES, stored, inventory="ml-stores", before=before, parting=_DELETION_NOTE)
     if not is_on:
         return (*services, data, *first)
@@ -118,7 +122,7 @@ def _stored(stores: Stores) -> Iterator[Manifest]:
     yield from object_store_objects(stores) if ml.has_object_store else ()
     yield from dump_objects(stores) if has_dump(stores.cluster) else ()
     yield from client_objects(stores) if stores.cluster.dumps_ml_database else ()
-    yield from (node_login(stores),) if ml.registry else ()
+    yield from own_logins(stores) if ml.registry else ()
     if stores.cluster.workbench.enabled:
         for team in ("", *stores.cluster.team_names):
             yield from (login.secret() for login in (*serving_logins(stores, team), *schedule_logins(stores, team)))

@@ -201,5 +201,5 @@ def team_data_text(planned: TeamData, style: Style) -> str:
 
 
 def team_deleted_text(done: TeamDataDeleted, style: Style) -> str:
-    left = "Its folder on the NAS (`ml.shared`), its images in the registry and earlier backups stay."
+    left = "Its folder on the NAS (`ml.shared`), the images that it shares and earlier backups stay."
     return f"The data of {style.strong(done.team)} is deleted.\n{left}"

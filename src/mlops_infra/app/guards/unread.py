@@ -10,7 +10,7 @@ from mlops_infra.app.guards.namespaces import access_probes
 from mlops_infra.app.scope import ProbesByHost
 from mlops_infra.core import API, ApiObject, Facts, Probe, ReadText, Sha256, Stat
 from mlops_infra.engine.failed_reads import FailedReads, failed_reads, is_built_in, unread_error
-from mlops_infra.engine.observation import Observation
+from mlops_infra.engine.observation import Observation, is_api_probe
 from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import NAME as ACCESS
@@ -60,7 +60,7 @@ def unread_findings(
     for api in (seen.api, earlier):
         failed = failed_reads(api, asked[API])
         needed = failed_reads(api, _probes_of_all_steps(cluster))
-        if needed and any(probe not in failed for probe in asked[API] if is_built_in(probe)):
+        if needed and any(probe not in failed for probe in asked[API] if is_api_probe(probe) and is_built_in(probe)):
             yield _refusal(needed, "")
             return
 

@@ -51,7 +51,23 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(("ml", "registry"), "`network.service_cidr` has no room for its address", "use a /24")
     if ml.has_stores:
         yield from _check_stores(cluster)
+    yield from _check_writers(cluster)
     yield from check_site_stores(cluster)
+
+
+def _check_writers(cluster: Cluster) -> Iterator[ConfigFinding]:
+    """These are warnings, because a running platform keeps the names of teams and buckets that have left its file."""
+    ml = cluster.ml
+    writers: dict[tuple[str, ...], tuple[str, ...]] = {("ml", "image_writers"): ml.image_writers}
+    for bucket, teams in ml.bucket_writers.items():
+        keys: tuple[str, ...] = ("ml", "bucket_writers", bucket)
+        writers[keys] = teams
+        if bucket not in ml.buckets:
+            yield ConfigFinding(keys, f"{bucket} is not in `ml.buckets`", "name only those buckets", warning=True)
+    for keys, teams in writers.items():
+        for team in teams:
+            if team not in cluster.team_names:
+                yield ConfigFinding(keys, f"{team} is not in `teams`", "name only teams as writers", warning=True)
 
 
 def outdated_store(cluster: Cluster) -> str:

@@ -26,6 +26,7 @@ from mlops_infra.model.sections.values import (
 __all__ = [
     "GARAGE",
     "OWN_BUCKETS",
+    "REPOSITORY",
     "SEAWEEDFS",
     "SINGLE_GARAGE",
     "STORE_NAMES",
@@ -41,6 +42,13 @@ OWN_BUCKETS = ("mlflow", "images")
 STORE_NAMES = GARAGE, SINGLE_GARAGE, SEAWEEDFS = "garage", "garage-single", "objects"
 """The object stores, by the names of their StatefulSets, the newest kind first. Garage cannot change its number
 of copies."""
+REPOSITORY = r"[a-z0-9]+([._-]+[a-z0-9]+)*(/[a-z0-9]+([._-]+[a-z0-9]+)*)*"
+"""The name of an image in a registry, without host and tag."""
+_Images = Annotated[
+    str,
+    matches(rf"\*|{REPOSITORY}(/\*)?", "a name without host and tag, such as `vision/base`, `vision/*` or `*`"),
+    example("vision/base"),
+]
 _SqlName = Annotated[
     str, matches(r".{1,255}", "a name in PostgreSQL"), example("mlflow"), AnyText("reaches libpq through a Secret")
 ]
@@ -68,12 +76,15 @@ class RunningStore:
 
     `target`: the store that an unfinished migration fills. `sizes`: those that a store's claims or the dump's were
     made with, by their name. `salts`: the note on the logins of served models that were replaced.
+    `former_teams` keep their images. `earlier_images`: the teams' repositories from before these were private.
     """
 
     name: str = ""
     target: str = ""
     sizes: tuple[tuple[str, str], ...] = ()
     salts: str = ""
+    former_teams: tuple[str, ...] = ()
+    earlier_images: tuple[str, ...] = ()
 
 
 class Database(Section):
@@ -140,6 +151,12 @@ class Ml(Section):
     """MLflow, for experiments and the model registry, at `mlflow.<ingress.domain>`."""
     registry: bool = False
     """A registry for images at `registry.<ingress.domain>`. All nodes can pull from it."""
+    image_writers: tuple[NamespaceName, ...] = ()
+    """The teams that push and delete common images, as operators without a team do. An image is common unless its name
+    begins with that of a team."""
+    shared_images: tuple[_Images, ...] | None = None
+    """Teams' images that everybody may pull and run, such as `vision/base` or `vision/*`. Default: only those that were
+    pushed under release 0.5 or earlier."""
     queue: bool = False
     """Kueue: Jobs of operators and teams wait until all their pods fit."""
     shares: dict[NamespaceName, Annotated[int, Field(ge=1, le=1000)]] = Field(default_factory=dict)
@@ -159,8 +176,13 @@ class Ml(Section):
     lowered."""
     buckets: tuple[Bucket, ...] = ("datasets",)
     """Buckets for your data at `s3.<ingress.domain>`. One that leaves the list stays, but no key opens it."""
+    bucket_writers: dict[Bucket, tuple[NamespaceName, ...]] = Field(default_factory=dict)
+    """For each of `buckets`, the teams that write to it, as operators without a team do. Other teams only read."""
     volume: Size = "100Gi"
     """The most that all objects together may take. Each instance of the object store has a copy of them."""
+    team_reserve: Annotated[int, Field(ge=0, le=50)] = 10
+    """The percentage of the object store that a team leaves free for the other teams, once it has more than an equal
+    share."""
     quotas_count_artifacts: bool = False
     """A team's `storage` limits its bucket and its artifacts in MLflow together, and so the results of its runs. `init`
     writes `true`."""

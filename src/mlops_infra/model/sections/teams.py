@@ -21,4 +21,4 @@ class Team(Section):
     """Its guaranteed GPUs. It borrows more while other teams do not need theirs. This needs `ml.queue`."""
     storage: Size | None = None
     """The quota of its bucket, and with `ml.quotas_count_artifacts` also of its artifacts. Default: what is left of
-    `ml.volume`."""
+    `ml.volume`, without `ml.team_reserve`."""

@@ -193,36 +193,37 @@ def free_room(buckets: dict[str, Json], members: list[Json], limit: int) -> int:
     return room if node is None else min(room, disk_room(node))
 
 
-def quotas(buckets: dict[str, Json], members: list[Json], limit: int, caps: dict[str, int]) -> dict[str, int]:
+def quotas(
+    buckets: dict[str, Json], members: list[Json], limit: int, caps: dict[str, int], kept: dict[str, int]
+) -> dict[str, int]:
     """Returns the quotas that have to change.
 
     Garage has them only for single buckets, so each is offered all that is left, up to its entry in `caps`.
+    `kept` has the bytes that a bucket must leave free.
     """
     used = {name: bytes_in(bucket) for name, bucket in buckets.items()}
     room = free_room(buckets, members, limit)
-    wanted = {name: max(bucket["bytes"], used[name] + room) for name, bucket in buckets.items()}
+    wanted = {name: max(bucket["bytes"], used[name] + room - kept.get(name, 0)) for name, bucket in buckets.items()}
     wanted |= {name: min(cap, wanted[name]) for name, cap in caps.items() if name in wanted}
     changed = {}
     for name, size in wanted.items():
         present = buckets[name]["quotas"]["maxSize"]
-        tolerance = 0 if name in caps else max(room, 0) // 50
+        tolerance = 0 if name in caps else max(room - kept.get(name, 0), 0) // 50
         if present is None or abs(present - size) > tolerance:
             changed[name] = size
     return changed
 
 
-def caps_of(api: Api, settings: Json, store: str) -> dict[str, int]:
-    """Returns the quotas of teams. A store that is being filled has none: its buckets may exceed them."""
-    if not settings["quotas"] or store != settings["store"]:
-        return {}
+def limits_teams(api: Api, settings: Json, store: str) -> bool:
+    """Whether the teams' quotas and reserve count. The buckets of a store that is being filled may exceed them."""
+    if not settings["teams"] or store != settings["store"]:
+        return False
     noted = (api.get(path_of("configmaps/state")) or {}).get("data", {})
-    return {} if noted.get("quotas") == "off" else settings["quotas"]
+    return bool(noted.get("quotas") != "off")
 
 
-def limit_buckets(
-    garage: Garage, buckets: dict[str, Json], members: list[Json], limit: int, caps: dict[str, int]
-) -> None:
-    for name, size in quotas(buckets, members, limit, caps).items():
+def limit_buckets(garage: Garage, buckets: dict[str, Json], sizes: dict[str, int]) -> None:
+    for name, size in sizes.items():
         garage("UpdateBucket", {"quotas": {"maxSize": size, "maxObjects": None}}, id=buckets[name]["id"])
 
 
@@ -248,7 +249,9 @@ def create_buckets(api: Api, settings: Json) -> None:
         garage = working(api, store)
         for name in set(settings["own_buckets"] + settings["buckets"] + settings["teams"]) - garage.buckets().keys():
             garage("CreateBucket", {"globalAlias": name})
-        limit_buckets(garage, garage.buckets(), garage.members(), settings["limit"], caps_of(api, settings, store))
+        buckets = garage.buckets()
+        caps = settings["quotas"] if limits_teams(api, settings, store) else {}
+        limit_buckets(garage, buckets, quotas(buckets, garage.members(), settings["limit"], caps, {}))
 
 
 def still_fetching(garage: Garage, nodes: set[str]) -> int:

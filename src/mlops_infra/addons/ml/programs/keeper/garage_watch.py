@@ -7,10 +7,12 @@ from mlops_infra.addons.ml.programs.keeper.garage import (
     Garage,
     arrange,
     bytes_in,
-    caps_of,
+    free_room,
     is_full,
     limit_buckets,
+    limits_teams,
     pods_of,
+    quotas,
 )
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.web import Json, RequestError
@@ -43,14 +45,7 @@ def watch(api: Api, settings: Json, memory: Json) -> None:
             print(f"{store}: {news}", flush=True)
             seen["full"] = full
         buckets = garage.buckets()
-        caps = caps_of(api, settings, store)
-        if store == settings["store"] and "mlflow" in settings["logins"] and "mlflow" in buckets:
-            report = room_report.report_of(settings, buckets, members, caps)
-            report |= room_report.disk_report(settings["limit"], buckets, members, pods_of(api, store))
-            artifacts = room_report.send(report)
-            if settings["counts_artifacts"]:
-                caps = room_report.bucket_caps(caps, buckets, artifacts)
-        limit_buckets(garage, buckets, members, settings["limit"], caps)
+        limit_buckets(garage, buckets, report_and_divide(api, settings, store, buckets, members))
         if full or time.monotonic() > seen.get("cleaning", 0):
             delete_unfinished_uploads(garage, buckets, older_than=60 if full else 86400)
             seen["cleaning"] = time.monotonic() + 3600
@@ -60,6 +55,27 @@ def watch(api: Api, settings: Json, memory: Json) -> None:
         if len(up) == size and not full:
             seen["quiet"] = (garage, outline(members), time.monotonic() + QUIET_SECONDS)
     memory["next"] = time.monotonic() + 4
+
+
+def report_and_divide(
+    api: Api, settings: Json, store: str, buckets: dict[str, Json], members: list[Json]
+) -> dict[str, int]:
+    """Tells MLflow about the room, and returns the quotas of buckets that have to change."""
+    caps: dict[str, int] = {}
+    reserve = 0
+    free = free_room(buckets, members, settings["limit"])
+    if limits_teams(api, settings, store):
+        caps = settings["quotas"]
+        reserve = room_report.reserve_of(settings, buckets, free)
+    artifacts: dict[str, int] | None = {}
+    if store == settings["store"] and "mlflow" in settings["logins"] and "mlflow" in buckets:
+        report = room_report.report_of(settings, buckets, members, caps) | {"reserve": reserve}
+        report |= room_report.disk_report(settings["limit"], buckets, members, pods_of(api, store))
+        artifacts = room_report.send(report)
+        if settings["counts_artifacts"]:
+            caps = room_report.bucket_caps(caps, buckets, artifacts)
+    kept = room_report.kept_from_buckets(settings, buckets, artifacts, free, reserve)
+    return quotas(buckets, members, settings["limit"], caps, kept)
 
 
 def delete_unfinished_uploads(garage: Garage, buckets: dict[str, Json], older_than: int) -> None:

@@ -4,6 +4,7 @@
 of an endpoint also names the version to which it can be rolled back.
 """
 
+import hashlib
 import json
 import re
 import time
@@ -49,8 +50,18 @@ class Registry:
         if self._get(tagged) is not None:
             self._server.send("DELETE", tagged)
 
+    def delete(self, repository: str) -> None:
+        """Deletes all images of a repository that have a tag."""
+        for tag in list(self._names(f"{repository}/tags/list", "tags")):
+            # The other tags of an image go with it.
+            if content := self._get(f"{repository}/manifests/{tag}"):
+                self._server.send("DELETE", f"{repository}/manifests/sha256:{hashlib.sha256(content).hexdigest()}")
+
+    def repositories(self) -> Iterator[str]:
+        return self._names("_catalog", "repositories")
+
     def kept_images(self) -> Iterator[Image]:
-        for repository in self._names("_catalog", "repositories"):
+        for repository in self.repositories():
             for tag in self._names(f"{repository}/tags/list", "tags"):
                 if found := re.fullmatch(f"{KEPT}([0-9a-f]{{64}})", tag):
                     yield repository, found[1]
@@ -72,6 +83,23 @@ class Registry:
             return None
 
 
+def _registry(api: Api, settings: Json) -> Registry:
+    login = text_of(api.call("GET", path_of("secrets/registry-keeper")), "login")
+    return Registry(settings["registry"]["url"], login)
+
+
+def delete_of_team(api: Api, settings: Json, team: str) -> None:
+    """Deletes the images of a former team, except those that other teams may run."""
+    rules = settings["registry"]
+    if team in settings["teams"] or team not in rules["owners"]:
+        return  # The images of a team that left under release 0.5 are common ones.
+    registry = _registry(api, settings)
+    for repository in list(registry.repositories()):
+        is_shared = any(re.fullmatch(pattern, repository) for pattern in rules["shared"])
+        if repository.partition("/")[0] == team and not is_shared:
+            registry.delete(repository)
+
+
 def watch(api: Api, settings: Json, memory: Json) -> None:
     """Brings the tags up to date, and then waits for a new Job: its tag may be pushed again at any moment."""
     jobs = api.call("GET", kubernetes.path_of("", "jobs"))
@@ -80,8 +108,7 @@ def watch(api: Api, settings: Json, memory: Json) -> None:
     for kind in ("cronjobs", "deployments"):
         users += api.items(kubernetes.path_of("", kind))
     host = settings["registry"]["host"]
-    login = text_of(api.call("GET", path_of("secrets/registry-nodes")), "login")
-    update_tags(Registry(settings["registry"]["url"], login), images_in(json.dumps(users), host), memory)
+    update_tags(_registry(api, settings), images_in(json.dumps(users), host), memory)
     query = urlencode({"watch": 1, "resourceVersion": jobs["metadata"]["resourceVersion"], "timeoutSeconds": _PAUSE})
     with api.stream(f"{kubernetes.path_of('', 'jobs')}?{query}", _PAUSE + 5) as events:
         for event in events:

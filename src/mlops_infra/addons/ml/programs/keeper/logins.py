@@ -77,13 +77,16 @@ class RunLogin(Grant):
 
 @dataclass(frozen=True)
 class Key:
-    """A key of the object store. Without `buckets` it opens all, and creates new ones."""
+    """A key of the object store. Without `buckets` it opens all, and creates new ones.
+
+    It only reads those of them that are in `read_only`.
+    """
 
     name: str
     id: str
     secret: str = field(repr=False)
     buckets: list[str] | None
-    writes: bool = True
+    read_only: tuple[str, ...] = ()
     expires: int = 0
 
 
@@ -125,8 +128,13 @@ def all_grants(api: Api) -> Iterator[list[Grant]]:
 
 def registry(api: Api, _: Json, grants: list[Grant]) -> None:
     nodes = api.call("GET", path_of("secrets/registry-nodes"))
+    keeper = api.call("GET", path_of("secrets/registry-keeper"))
     pushers = [grant for grant in grants if grant.role == "operator" and grant.hash != NONE]
-    lines = [text_of(nodes, "htpasswd"), *(f"{grant.user}:{grant.hash}" for grant in pushers)]
+    lines = [
+        text_of(nodes, "htpasswd"),
+        text_of(keeper, "htpasswd"),
+        *(f"{grant.user}:{grant.hash}" for grant in pushers),
+    ]
     # A user that only this list has, with the password of the nodes. A pod that accepts it has read the list.
     witness = f"list-{hashlib.sha256(repr(lines).encode()).hexdigest()[:16]}"
     lines.append(f"{witness}:{lines[0].partition(':')[2]}")
@@ -175,14 +183,18 @@ def s3(api: Api, settings: Json, grants: list[Grant], *, retires: bool = True) -
                 is_active = add_key(garage, key, is_new=key.id not in present)
             if is_active:
                 may_write = has_room or key.buckets is None or key.name == FREEING_KEY
-                allow(garage, key, buckets, writes=key.writes and may_write)
+                allow(garage, key, buckets, writes=may_write)
 
 
 def key_of(grant: Grant, settings: Json) -> Key:
     buckets = list(settings["buckets"])
+    read_only = []
     if grant.team:
+        read_only = [name for name in buckets if grant.team not in settings["writers"].get(name, ())]
         buckets.append(grant.team)
-    return Key(grant.user, grant.access_key, grant.secret_key, buckets, grant.role == "operator", int(grant.expires))
+    if grant.role != "operator":
+        read_only = buckets
+    return Key(grant.user, grant.access_key, grant.secret_key, buckets, tuple(read_only), int(grant.expires))
 
 
 def retire(garage: Garage, listed: Json) -> None:
@@ -214,7 +226,7 @@ def allow(garage: Garage, key: Key, buckets: dict[str, Json], *, writes: bool) -
     """Sets the rights of a key. No key owns a bucket: an owner could delete it, or publish it."""
     for name, bucket in buckets.items():
         opens = key.buckets is None or name in key.buckets
-        wanted = {"read": opens, "write": opens and writes, "owner": False}
+        wanted = {"read": opens, "write": opens and writes and name not in key.read_only, "owner": False}
         present: Json = next((entry["permissions"] for entry in bucket["keys"] if entry["accessKeyId"] == key.id), {})
         wrong = [right for right in wanted if wanted[right] != present.get(right, False)]
         denied = {right: True for right in wrong if not wanted[right]}

@@ -50,6 +50,7 @@ COMMANDS: dict[str, Callable[..., None]] = {
     "garage regroup": garage.regroup,
     "garage space": garage.space,
     "garage spare": garage.spare,
+    "images delete": kept_images.delete_of_team,
     "logins set_up": logins.set_up,
     "logins update": logins.update,
 }

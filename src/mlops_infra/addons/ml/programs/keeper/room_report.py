@@ -1,8 +1,8 @@
 """Tells MLflow's server about the room in the object store, and learns from it what the teams' artifacts take.
 
-A report has `room`, the bytes that MLflow can still write, and `teams`. For each team that has `bucket` and `quota` in
-bytes, and `counts_artifacts`. If a disk leaves less room than `ml.volume`, it also has `disk` and `deleting_helps`, as
-in `StoreRoom`.
+A report has `room`, the bytes that MLflow can still write, the teams' `reserve` in bytes, and `teams`. For each team
+that has `bucket` and `quota` in bytes, and `counts_artifacts`. If a disk leaves less room than `ml.volume`, it also has
+`disk` and `deleting_helps`, as in `StoreRoom`.
 """
 
 import json
@@ -10,13 +10,14 @@ import os
 
 from mlops_infra.addons.ml.programs.keeper.garage import bytes_in, disk_room, free_room, fullest, quotas, say_once
 from mlops_infra.addons.ml.programs.keeper.logins import MLFLOW, basic
+from mlops_infra.addons.ml.programs.reserve import kept_from
 from mlops_infra.pod.common.store_room import REPORT_ROUTE, does_deleting_help
 from mlops_infra.pod.common.web import Json, RequestError, request
 
 
 def report_of(settings: Json, buckets: dict[str, Json], members: list[Json], caps: dict[str, int]) -> Json:
     own = buckets["mlflow"]
-    allowed = quotas(buckets, members, settings["limit"], {}).get("mlflow", own["quotas"]["maxSize"])
+    allowed = quotas(buckets, members, settings["limit"], {}, {}).get("mlflow", own["quotas"]["maxSize"])
     room = min(free_room(buckets, members, settings["limit"]), allowed - own["bytes"])
     teams = {
         name: {"bucket": bytes_in(bucket), "quota": caps.get(name), "counts_artifacts": settings["counts_artifacts"]}
@@ -48,6 +49,27 @@ def send(report: Json) -> dict[str, int] | None:
     except RequestError as error:
         say_once(f"MLflow has not answered a report on the room: {error}")
         return None
+
+
+def reserve_of(settings: Json, buckets: dict[str, Json], free: int) -> int:
+    """Returns the teams' reserve in bytes. It is a part of what really fits, which a disk may limit."""
+    if len(settings["teams"]) < 2:
+        return 0
+    capacity = sum(map(bytes_in, buckets.values())) + free
+    return int(max(capacity, 0) * settings["reserve"] // 100)
+
+
+def kept_from_buckets(
+    settings: Json, buckets: dict[str, Json], artifacts: dict[str, int] | None, free: int, reserve: int
+) -> dict[str, int]:
+    """Returns the bytes that each bucket must leave free. MLflow's server does this for the teams' artifacts."""
+    # Nobody knows which team fills these. The other half lets the teams push images after one has reached the reserve.
+    kept = dict.fromkeys(("images", *settings["buckets"]), reserve // 2)
+    teams = [name for name in settings["teams"] if name in buckets]
+    if artifacts is None:
+        return kept | dict.fromkeys(teams, reserve)
+    used = {team: bytes_in(buckets[team]) + artifacts.get(team, 0) for team in teams}
+    return kept | {team: kept_from(team, used, free, reserve) for team in teams}
 
 
 def bucket_caps(caps: dict[str, int], buckets: dict[str, Json], artifacts: dict[str, int] | None) -> dict[str, int]:

@@ -8,6 +8,7 @@ import re
 import time
 from dataclasses import dataclass, replace
 
+from mlops_infra.addons.ml.programs.reserve import kept_from
 from mlops_infra.addons.ml.programs.server.sizes import Sizes, UnknownError, folder_of, stored_sizes
 from mlops_infra.pod.common.store_room import StoreRoom
 from mlops_infra.pod.common.text import size_text
@@ -39,7 +40,8 @@ class Room:
         if not self.has_limits:
             return StoreRoom()
         report = self._fresh_report()
-        return replace(_in_store(report), in_quota=self._in_quota(report, workspace))
+        in_store = report["room"] - self._kept_from(report, workspace)
+        return replace(_in_store(report), in_quota=self._in_quota(report, workspace), in_store=in_store)
 
     def why_full(self) -> str:
         """Says why the store has refused an upload, by the keeper's last report."""
@@ -62,18 +64,21 @@ class Room:
         if not self.has_limits or team == "default" or (size is not None and _is_bookkeeping(path, size)):
             return ""
         report = self.sizes.fact("store")
+        if not report:
+            return ""
         try:
-            left = self._in_quota(report, team) if report else None
+            left = self._in_quota(report, team)
+            kept = self._kept_from(report, team)
         except UnknownError:
             return ""
-        if left is None or left >= (1 if size is None else size):
-            return ""
-        return (
-            f"The team's storage is full: {team} has {size_text(left)} of {size_text(report['teams'][team]['quota'])} "
-            "left. Find large runs with `mlops usage` and delete their files with `mlops rm ID`, or ask your "
-            "administrator to raise the team's `storage`. What was logged to MLflow is freed by deleting it there, and "
-            "then by the administrator's `mlops-infra ml collect`."
-        )
+        needed = 1 if size is None else size
+        if left is not None and left < needed:
+            quota = size_text(report["teams"][team]["quota"])
+            return _team_is_full(f"{team} has {size_text(left)} of {quota} left", "the team's `storage`")
+        if kept and report["room"] - kept < needed:
+            why = f"the last {size_text(kept)} of the object store are reserved for other teams than {team}"
+            return _team_is_full(why, "`ml.volume`, if the disks have room")
+        return ""
 
     def _fresh_report(self) -> Json:
         report: Json | None = self.sizes.fact("store")
@@ -86,6 +91,22 @@ class Room:
         if not team or team["quota"] is None or not team["counts_artifacts"]:
             return None
         return max(int(team["quota"] - team["bucket"]) - self.sizes.by_workspace()[workspace], 0)
+
+    def _kept_from(self, report: Json, workspace: str) -> int:
+        if not report.get("reserve") or workspace not in report["teams"]:
+            return 0
+        artifacts = self.sizes.by_workspace()
+        used = {name: team["bucket"] + artifacts[name] for name, team in report["teams"].items()}
+        return kept_from(workspace, used, report["room"], report["reserve"])
+
+
+def _team_is_full(why: str, limit: str) -> str:
+    """Clients of all releases look for "storage is full"."""
+    return (
+        f"The team's storage is full: {why}. Find large runs with `mlops usage` and delete their files with "
+        f"`mlops rm ID`, or ask your administrator to raise {limit}. What was logged to MLflow is freed by deleting it "
+        "there, and then by the administrator's `mlops-infra ml collect`."
+    )
 
 
 def _in_store(report: Json) -> StoreRoom:

@@ -1,0 +1,74 @@
+"""What a running platform keeps of its images and buckets, and what its plan says about that."""
+
+import json
+
+import pytest
+
+from ml_cluster import cluster
+from mlops_infra.addons.ml.addon import ADDON
+from mlops_infra.addons.ml.guards import refusals
+from mlops_infra.addons.ml.image_rules import notes_on_images, owners, shared_patterns
+from mlops_infra.addons.ml.object_store import STORE_PROBES
+from mlops_infra.addons.ml.registry import REGISTRY, catalogue_probes
+from mlops_infra.addons.ml.shared import STATE
+from mlops_infra.core import ABSENT, CommandFact, Facts
+from mlops_infra.model.checks.ml import check_ml
+
+TEAMS = [{"name": "vision"}, {"name": "speech"}]
+CATALOGUE = json.dumps({"repositories": ["train", "vision/a.b", "visions/a"]})
+
+
+def running(noted=None, catalogue=None, teams=TEAMS, **ml):
+    """Without a catalogue the platform has no registry yet."""
+    made = cluster(ml=ml, teams=teams)
+    facts = dict.fromkeys((*STORE_PROBES, REGISTRY), ABSENT) | {STATE: {"data": noted or {}}}
+    if catalogue is not None:
+        facts[REGISTRY] = {"spec": {}}
+        facts |= dict.fromkeys(catalogue_probes(made), CommandFact(0, catalogue))
+    return ADDON.as_running(made, Facts(facts), is_new=False)
+
+
+def remedies(made):
+    return " ".join(finding.remedy for finding in refusals(made, Facts({})))
+
+
+def test_a_new_platform_shares_nothing_and_has_nothing_to_narrow():
+    made = running()
+    assert made == cluster(teams=TEAMS)
+    assert shared_patterns(made) == [] and remedies(made) == ""
+    assert running(notes_on_images(made), catalogue="") == made
+
+
+def test_only_the_images_that_existed_stay_shared_until_the_file_names_others():
+    first = running(catalogue=CATALOGUE)
+    assert shared_patterns(first) == ["vision/a[.]b"] and "shared_images: []" in remedies(first)
+    assert running(notes_on_images(first), catalogue="") == first
+    narrowed = running(notes_on_images(first), catalogue="", shared_images=[])
+    assert shared_patterns(narrowed) == [] and remedies(narrowed) == ""
+
+
+@pytest.mark.parametrize("catalogue", ["", "<html>", "{}", json.dumps({"repositories": ["a"] * 1000})])
+def test_no_existing_image_is_closed_without_a_complete_list(catalogue):
+    assert running(catalogue=catalogue).ml.running.earlier_images == ("vision", "vision/*", "speech", "speech/*")
+
+
+def test_the_images_of_a_team_that_leaves_do_not_become_common():
+    assert owners(running(notes_on_images(running()), catalogue="", teams=[])) == ["speech", "vision"]
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("image_writers", ["vision", "speech"]),
+        ("bucket_writers", {"datasets": ["vision", "speech"]}),
+        ("team_reserve", 0),
+    ],
+)
+def test_the_plan_says_how_to_narrow_what_an_earlier_release_allowed(key, value):
+    assert f"`ml.{key}: " in remedies(running(**{key: value}))
+
+
+def test_unknown_writers_and_buckets_are_named():
+    made = cluster(ml={"image_writers": ["vison"], "bucket_writers": {"data": ["speech"]}}, teams=TEAMS)
+    said = str(list(check_ml(made)))
+    assert "vison is not in `teams`" in said and "data is not in `ml.buckets`" in said and "speech is not" not in said
