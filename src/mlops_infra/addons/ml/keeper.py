@@ -57,6 +57,7 @@ def _settings(stores: Stores) -> Manifest:
     watchers["runs"] = has_run_logins(cluster)
     watchers["images"] = ml.registry
     watchers |= dict.fromkeys(("lost pods", "needed images"), cluster.workbench.enabled)
+    watchers["weights"] = cluster.workbench.enabled and bool(cluster.teams)
     logins = {"registry": ml.registry, "s3": bool(garage), "mlflow": ml.tracking}
     return {
         "watchers": [name for name, is_on in watchers.items() if is_on],
