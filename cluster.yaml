@@ -6,8 +6,9 @@
 #                               └──► worker-1 worker-2 worker-3     HTTP and HTTPS, through NodePorts
 #
 # Only `name`, `ssh.user` and `hosts` are required. All other values are the defaults and can be removed, except those
-# marked "site", which depend on your network. `mlops-infra validate` checks the file, `mlops-infra config show` prints
-# it with all defaults, and docs/reference/cluster-yaml.md explains every key.
+# marked "site", which depend on your network, and "reference": this platform has older versions than a new one gets, and
+# ingress-nginx. `mlops-infra validate` checks the file, `mlops-infra config show` prints it with all defaults, and
+# docs/reference/cluster-yaml.md explains every key.
 
 name: mlops
 
@@ -17,7 +18,7 @@ control_plane_endpoint: api.mlops.internal
 
 compact: false                    # true: while there is one node, no second copies and small CPU requests
 
-versions:
+versions:                         # reference
   kubernetes: "1.31.4"
   containerd: "1.7.27"
   flannel: "0.26.7"
@@ -34,6 +35,9 @@ versions:
   victorialogs: "1.52.0"
   opensearch: "3.9.0"
   elasticsearch: "8.19.14"
+  fluentd: "1.18"
+  cloudnative_pg: "1.30.2"
+  distribution: "3.1.2"
 
 # SSH connections to the hosts. Single hosts can have other settings in their own `ssh:`.
 ssh:
@@ -75,7 +79,7 @@ network:
   pod_cidr: 10.244.0.0/16
   service_cidr: 10.96.0.0/16      # kubeadm's default, a /12, would contain 10.110.190.0/24
   cni: flannel                    # flannel | none
-  backend: vxlan                  # vxlan | vxlan-direct | host-gw: the last two avoid the tunnel
+  backend: vxlan                  # reference; vxlan-direct, the default, and host-gw avoid the tunnel
   # interface: eth0               # default: the interface with the address of the node
   dns_domain: cluster.local
 
@@ -119,7 +123,7 @@ metallb:
 
 # The ingress controller, reachable at the node ports of `lb.ingress`.
 ingress:
-  controller: nginx               # nginx | traefik | none
+  controller: nginx               # reference; traefik (the default) | nginx | none
   replicas: 2
   # image: registry.example/ingress-nginx:v1.11.5-patched   # for nginx
   # traefik_image: registry.example/traefik@sha256:…
@@ -140,9 +144,9 @@ metrics:
 monitoring:
   enabled: true
   allow_from: []                  # networks that may use their LoadBalancer addresses; default: network.node_cidr
-  replicas: 2                     # site: a second Prometheus and a standby Grafana on other nodes; default: 1
+  replicas: 2                     # a second Prometheus and a standby Grafana on other nodes
   login:                          # of Prometheus and Alertmanager
-    # enabled: true               # default: if ingress.domain is set
+    # enabled: false              # default: on
     user: admin
     password: {generate: true}
   prometheus:
@@ -154,7 +158,7 @@ monitoring:
     node_port: 30300
     user: admin
     password: {generate: true}
-    # volume: 1Gi                 # keeps dashboards and users that are made in its web page
+    volume: 1Gi                   # keeps dashboards and users that are made in its web page
   receivers: []                   # without a receiver nobody is notified of alerts
   #  - name: team
   #    severities: [critical, warning]
@@ -174,7 +178,7 @@ monitoring:
 
 # Central logs: of all pods, and the journals of all hosts. `mlops-infra logging password` prints the password.
 logging:
-  store: none                     # victorialogs | opensearch | elasticsearch | none
+  store: none                     # reference; victorialogs (the default) | opensearch | elasticsearch | none
   retention: 7d
   volume: 10Gi                    # of storage.class
   node_port: 30428
@@ -196,7 +200,7 @@ ml:
   job_start_retries: 10
   buckets: [datasets]
   volume: 100Gi                   # the limit for all objects together
-  quotas_count_artifacts: false   # true: the results of a team's runs count towards its `storage`
+  # quotas_count_artifacts: true  # the results of a team's runs count towards its `storage`
   object_store_nodes: {}          # labels of the nodes that may get an instance, such as {disk: large}
   database_volume: 10Gi
   password: {generate: true}      # of MLflow's admin
@@ -244,6 +248,7 @@ containerd:
 kubelet:
   config: {}                      # for instance {maxPods: 200}
   extra_args: {}
+  protect_platform: true          # a node that is short of memory or disk space evicts other pods first
 kubeadm:
   cert_sans: []                   # additional names and addresses in the certificate of the API server, also "*.example.com"
   feature_gates: {}
@@ -269,7 +274,7 @@ security:
   expose_metrics: true            # control-plane metrics on 0.0.0.0; false: on 127.0.0.1
   approve_kubelet_certificates: true
   audit: false                    # true: API servers log who changed what
-  encrypt_secrets: false          # true: Secrets are encrypted in etcd; cannot be switched off again
+  # encrypt_secrets: true         # a new platform encrypts Secrets in etcd; it cannot be switched off again
   firewall: false                 # true: limits access to etcd, kubelets, metrics and node ports
   allow_from: []                  # with the firewall: networks with access, for instance 10.110.191.0/24
 
@@ -277,7 +282,7 @@ security:
 access:
   operator_namespaces: [apps]     # namespaces in which they deploy; created if missing
   pod_security: baseline          # Pod Security level there; with privileged an operator can become root on the nodes
-  confine_pods: null              # users' pods stay off the masters and get no system priority; default: on a new platform
+  confine_pods: null              # users' pods stay off the masters and get no system priority; default: on, unless hosts are adopted
 
 # Backups (`mlops-infra backup etcd`). Bundles are encrypted with age, for the key in .mlops-infra/site/backup-key.txt.
 backup:
@@ -297,11 +302,11 @@ backup:
   #    folder: {path: /mnt/nas/backups}
   ml_database: true               # the masters dump MLflow's database each night, and before a migration
   schedule:                       # backups by the masters, without the workstation
-    enabled: false
+    enabled: true
     calendar: "*-*-* 02:00:00"    # format: systemd.time(7), in the time zone of the masters
     delay: 15min                  # maximum random delay
   volumes:                        # local-path volumes, with restic, to the destinations of `copies`
-    enabled: false
+    enabled: true
     claims: []                    # such as shop/database or "ml/*"; without this and labels: all but metrics and logs
     labels: {}
     password: {generate: true}

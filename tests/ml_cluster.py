@@ -1,6 +1,6 @@
 """A cluster.yaml with the ML services, for their tests."""
 
-from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 DATABASE = {"address": "db.example.org", "name": "ml", "user": "ml", "password": {"env": "A"}}
 S3 = {"bucket": "site", "prefix": "ml/", "access_key": {"env": "A"}, "secret_key": {"env": "A"}}
@@ -15,4 +15,4 @@ def cluster(workers=3, ml=(), **more):
     document = {"ingress": {"domain": "ml.example.org"}, "versions": {"kubernetes": "1.34.3"}, "backup": BACKUP}
     document["kubelet"] = {"config": {"imageGCHighThresholdPercent": 90}}
     document |= {"ml": {"tracking": True, "registry": True, "queue": True, **dict(ml)}, **more}
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **document})
+    return reference_cluster({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **document})

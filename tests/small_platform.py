@@ -60,7 +60,7 @@ def one_server(**changes):
     )
     (document,) = parse_documents(compose(answers))
     document |= {"hosts": {"masters": [SERVER]}}
-    document["backup"] |= {"copies": BACKUP["copies"], "volumes": {"enabled": True}}
+    document["backup"] = {"copies": BACKUP["copies"]}
     return Cluster.model_validate(document | changes)
 
 

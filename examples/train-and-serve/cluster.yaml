@@ -4,37 +4,27 @@ name: ml
 # Kubernetes is older than in a new file: a machine without internet gets this release ready-made.
 versions:
   kubernetes: "1.34.3"
+  # These two are the defaults with a newer Kubernetes.
   containerd: "2.3.6"
   flannel: "0.28.11"
-  traefik: "3.7.23"
-  cloudnative_pg: "1.31.0"
-  local_path: "0.0.37"
+  # These are switched off below. A lab's mirror has them all the same, and would have to compile the defaults.
+  prometheus: "2.53.3"
+  alertmanager: "0.28.1"
+  node_exporter: "1.9.0"
+  kube_state_metrics: "2.13.0"
+  grafana: "11.2.0"
+  metrics_server: "0.7.2"
 ssh: {user: ubuntu}
 hosts:
   masters:
     - {name: master-1, address: 10.119.42.11, taints: []}
 compact: true
-network: {backend: vxlan-direct}
 lb: {on_master: true}
-ingress: {controller: traefik, domain: ml.example.test}
-ml: {tracking: true, volume: 10Gi, quotas_count_artifacts: true}
+ingress: {domain: ml.example.test}
+ml: {tracking: true, volume: 10Gi}
 workbench: {enabled: true}
-kubelet:
-  protect_platform: true
-  config:
-    systemReserved: {cpu: 100m, memory: 256Mi}
-    kubeReserved: {cpu: 100m, memory: 512Mi}
-    evictionHard:
-      memory.available: 500Mi
-      nodefs.available: 10%
-      nodefs.inodesFree: 5%
-      imagefs.available: 15%
-      imagefs.inodesFree: 5%
-    singleProcessOOMKill: true
-containerd: {max_open_files: 1048576}
-backup: {schedule: {enabled: true}}
-security: {encrypt_secrets: true}
 metallb: {enabled: false}
-# A new file enables these two, and also the registry, the queue and central logs.
+# A new file enables these three, and also the registry and the queue.
+logging: {store: none}
 monitoring: {enabled: false}
 metrics: {enabled: false}

@@ -14,6 +14,7 @@ from ruamel.yaml import YAML
 
 from mlops_infra.mirror import default_directory
 from mlops_infra.render.catalogue import HELM_FROM_CONDA
+from reference_platform import pinned_text
 
 CHARTS, BRIDGE, LOGIN = Path(__file__).with_name("charts"), "10.119.31.1", ("reader", "chart-word")
 CONFIG = """\
@@ -47,7 +48,7 @@ def three_hosts(document, **more):
 @contextmanager
 def small_platform(directory):
     lab = PlatformLab(directory / "cluster.yaml", free_instance("a"))
-    lab.config.write_text(CONFIG)
+    lab.config.write_text(pinned_text(CONFIG))
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)
         lab.json("up", "--yes", "--no-smoke", timeout=1200)

@@ -14,6 +14,9 @@ from ml_platforms import SHARED, ada, logged_in, one_node, team_node, three_work
 from platform_lab import UPGRADES, PlatformLab, verbose_sshd
 from small_lab import SmallLab
 
+from mlops_infra.model.edit import set_value
+from reference_platform import pinned_text
+
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 NEEDED = ("systemd-nspawn", "mmdebstrap", "ip")
@@ -21,6 +24,13 @@ WITHOUT = {
     "metallb": "enabled: false", "ingress": "controller: none", "storage": "class: none", "metrics": "enabled: false",
     "monitoring": "enabled: false",
 }  # fmt: skip
+_SWITCHED_ON_BY_TESTS = {
+    ("monitoring", "login", "enabled"): False,
+    ("monitoring", "grafana", "volume"): None,
+    ("backup", "schedule", "enabled"): False,
+    ("backup", "volumes", "enabled"): False,
+}
+"""Defaults of the example that the tests of these parts switch on. test_init.py has them from the start."""
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -48,12 +58,14 @@ def small_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SmallLab]:
     _skip_where_no_lab_can_be()
     config = tmp_path_factory.mktemp("small") / "cluster.yaml"
     config.write_text(
-        "name: small\n"
-        "ssh: {user: ubuntu}\n"
-        "hosts:\n"
-        "  masters: [{name: small-master, address: 10.119.7.11}]\n"
-        "  workers:\n"
-        "    - {name: small-worker, address: 10.119.7.12}\n"
+        pinned_text(
+            "name: small\n"
+            "ssh: {user: ubuntu}\n"
+            "hosts:\n"
+            "  masters: [{name: small-master, address: 10.119.7.11}]\n"
+            "  workers:\n"
+            "    - {name: small-worker, address: 10.119.7.12}\n"
+        )
     )
     lab = SmallLab(config)
     lab("down", rc=None)
@@ -73,6 +85,8 @@ def seven_hosts(tmp_path_factory: pytest.TempPathFactory, request: pytest.Fixtur
     _skip_where_no_lab_can_be()
     config = tmp_path_factory.mktemp("platform") / "cluster.yaml"
     config.write_text((ROOT / "cluster.yaml").read_text())
+    for keys, value in _SWITCHED_ON_BY_TESTS.items():
+        set_value(config, keys, value)
     lab = PlatformLab(config)
     lab.run("lab", "down")
     try:

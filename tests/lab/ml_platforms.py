@@ -15,6 +15,8 @@ from ml_site import BRIDGE, CLUSTER, HOSTS, RECOVERS_QUICKLY, ml_platform
 from webhook import PORT
 from workbench_site import WITH_GPUS, Member
 
+from reference_platform import pinned_text
+
 SHARED = ("one_node", "team_node", "three_workers")
 """The names of the fixtures, and of their settings."""
 
@@ -54,6 +56,7 @@ _SETTINGS = {
 def _write(name, config):
     shutil.copyfile(CLUSTER, config)
     configure(config, **_SETTINGS[name])
+    config.write_text(pinned_text(config.read_text()))
     if "ca_file" in _SETTINGS[name]["workbench"]:
         write_certificate(config.parent, BRIDGE)
 

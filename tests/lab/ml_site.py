@@ -18,6 +18,7 @@ from platform_lab import MAIN, PlatformLab, wait_for
 from ruamel.yaml import YAML
 
 from mlops_infra.pod.common import shipping
+from reference_platform import pinned_text
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 CLUSTER = Path(__file__).with_name("ml_cluster.yaml")
@@ -52,6 +53,8 @@ def ml_platform(directory, program=None, write=with_defaults, mirrored=("seaweed
     lab = PlatformLab(directory / "cluster.yaml", free_instance("m"))
     write(lab)
     configure(lab.config, **changes)
+    if write is with_defaults and not program:
+        lab.config.write_text(pinned_text(lab.config.read_text()))
     if program and mirrored:
         # An earlier release cannot add to a mirror that has today's components.
         lab("--lab", "mirror", "build", *(f"--with={name}" for name in mirrored), timeout=3000)

@@ -9,6 +9,7 @@ from platform_lab import PlatformLab, wait_for
 
 from mlops_infra.model.checks.addon_versions import enabled_addons
 from mlops_infra.model.load import load_cluster
+from reference_platform import pinned_text
 
 pytestmark = [
     pytest.mark.lab,
@@ -46,7 +47,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 @pytest.fixture(scope="module")
 def small(can_have_a_lab, tmp_path_factory):
     lab = PlatformLab(tmp_path_factory.mktemp("addons") / "cluster.yaml", free_instance("a"))
-    lab.config.write_text(CONFIG)
+    lab.config.write_text(pinned_text(CONFIG))
     lab("--lab", "mirror", "build", "--addons", timeout=3000)
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)

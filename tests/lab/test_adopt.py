@@ -5,7 +5,6 @@ The tests of this module depend on each other: each uses the cluster as the prev
 
 from __future__ import annotations
 
-import re
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,8 +17,8 @@ from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
 from mlops_infra.mirror import default_directory
-from mlops_infra.model.releases.addons import components
 from mlops_infra.model.sections.versions import Versions
+from reference_platform import pinned_text
 
 pytestmark = [
     pytest.mark.lab,
@@ -82,7 +81,7 @@ class Company:
 @pytest.fixture(scope="module")
 def company(tmp_path_factory: pytest.TempPathFactory, can_have_a_lab: None) -> Iterator[Company]:
     directory, instance = tmp_path_factory.mktemp("company"), free_instance("d")
-    (directory / "machines.yaml").write_text(MACHINES)
+    (directory / "machines.yaml").write_text(pinned_text(MACHINES))
     machines = PlatformLab(directory / "machines.yaml", instance)
     try:
         machines("lab", "up", "--install", "--yes", timeout=3000)
@@ -126,8 +125,8 @@ def test_the_file_describes_what_is_there(company: Company) -> None:
     text = company.platform.config.read_text()
     for part in ("endpoint: k8s.example.test", "pod_cidr: 10.42.0.0/16", f"external: {BALANCER}", "rack: r1"):
         assert part in text
-    # With the default versions of the add-ons, which the lab's mirror has.
-    company.platform.config.write_text(re.sub(rf"(?m)^  ({'|'.join(components())}): .*\n", "", text) + SETTINGS)
+    # With the versions of the add-ons that the lab's mirror has.
+    company.platform.config.write_text(pinned_text(text + SETTINGS))
 
 
 def test_nothing_is_changed_without_adopt(company: Company) -> None:

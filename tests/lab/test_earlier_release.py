@@ -5,6 +5,10 @@ from earlier_release import earlier_release
 from instances import free_instance
 from platform_lab import PlatformLab
 
+from mlops_infra.model.edit import set_value
+from mlops_infra.model.site import Site
+from reference_platform import runs_as_reference
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
@@ -45,6 +49,8 @@ def test_it_is_carried_on_and_restored(tmp_path):
     lab = PlatformLab(tmp_path / "cluster.yaml", free_instance("l"))
     earlier = earlier_release(RELEASE, lab, tmp_path / "source")
     lab.config.write_text(CONFIG)
+    # The file names no versions. From this note the lab takes those that its mirror needs.
+    runs_as_reference(lab.config)
     (tmp_path / "shop.yaml").write_text("groups: [{name: shop, rules: [{record: shop:one, expr: vector(1)}]}]\n")
     (tmp_path / "shop.json").write_text('{"uid": "shop", "title": "Shop", "panels": []}\n')
     assert earlier("--version") == "mlops-infra 0.1.0\n"
@@ -57,6 +63,10 @@ def test_it_is_carried_on_and_restored(tmp_path):
         bundle = earlier.json("backup", "etcd")["bundle"]
         before = lab.on("master-1", STATE)
 
+        assert "(to decline it, set `kubelet.protect_platform: false`)" in " ".join(lab.json("plan", rc=2)["notes"])
+        set_value(lab.config, ("kubelet", "protect_platform"), value=False)
+        # From here on only the record and the bundle know the versions.
+        Site(lab.config).values.unlink()
         lab.json("up", "--yes", "--no-smoke")
         after = lab.on("master-1", STATE)
         assert without_announced_restarts(after) == without_announced_restarts(before), "nothing else restarts"

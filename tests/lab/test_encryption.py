@@ -9,6 +9,8 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
+from reference_platform import pinned_text
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
@@ -55,7 +57,7 @@ mv /etc/kubernetes/new {MANIFEST}
 def site(can_have_a_lab: None, tmp_path: Path) -> Iterator[PlatformLab]:
     """Bare hosts for a load balancer and three masters."""
     lab = PlatformLab(tmp_path / "cluster.yaml", free_instance("e"))
-    lab.config.write_text(CLUSTER)
+    lab.config.write_text(pinned_text(CLUSTER))
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)
         yield lab
@@ -99,7 +101,7 @@ def test_a_flag_added_by_hand_reaches_a_replaced_master_and_a_repaired_manifest(
     (finding,) = site.json("doctor", "--only", "cp.flags", rc=2)["findings"]
     replace = ("--lab", "masters", "replace", "master-2", "--allow-reset", "--yes")
     assert "encryption-provider-config" in site(*replace[:1], "--json", *replace[1:], rc=1)
-    site.config.write_text(CLUSTER + finding["evidence"].split("`")[1] + "\n")
+    site.config.write_text(pinned_text(CLUSTER + finding["evidence"].split("`")[1] + "\n"))
     up(site)
     site.on("master-2", "echo stale >/etc/kubernetes/enc/enc.yaml")
     site(*replace, timeout=900)
@@ -116,7 +118,7 @@ def test_a_running_platform_begins_to_encrypt(site: PlatformLab) -> None:
     up(site)
     create(site, "old")
     assert "example" in in_etcd(site, "old")
-    site.config.write_text(CLUSTER + ON)
+    site.config.write_text(pinned_text(CLUSTER + ON))
 
     # Killed when one master may write, and the others have not begun.
     site.killed("up", when=lambda events: any(e.get("operation") == "encryption-write" for e in events))
@@ -132,15 +134,15 @@ def test_a_running_platform_begins_to_encrypt(site: PlatformLab) -> None:
     assert len(key) == 44
     assert not any(key in text for text in (said, *written))
 
-    site.config.write_text(CLUSTER)
+    site.config.write_text(pinned_text(CLUSTER))
     assert "cannot be switched off" in site.run("--lab", "--json", "up", "--yes").stdout
-    site.config.write_text(CLUSTER + ON)
+    site.config.write_text(pinned_text(CLUSTER + ON))
     site("--lab", "masters", "replace", "master-2", "--allow-reset", "--yes", timeout=900)
     assert readers(site, "old") == [*MASTERS]
 
 
 def test_a_new_platform_encrypts_and_returns_on_bare_hosts(site: PlatformLab) -> None:
-    site.config.write_text(CLUSTER + ON)
+    site.config.write_text(pinned_text(CLUSTER + ON))
     up(site)
     create(site, "password")
     assert in_etcd(site, "password").startswith("k8s:enc:secretbox:")

@@ -11,6 +11,8 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
+from reference_platform import pinned_text
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(1500),
@@ -40,7 +42,7 @@ IDS = "get namespaces,crd,pvc,deployments,daemonsets,services -A -o jsonpath='{.
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory, can_have_a_lab: None) -> Iterator[PlatformLab]:
     made = PlatformLab(tmp_path_factory.mktemp("objects") / "cluster.yaml", free_instance("o"))
-    made.config.write_text(ON)
+    made.config.write_text(pinned_text(ON))
     try:
         made("lab", "up", "--install", "--yes", timeout=3000)
         up(made, CONFIG)
@@ -50,12 +52,12 @@ def lab(tmp_path_factory: pytest.TempPathFactory, can_have_a_lab: None) -> Itera
 
 
 def up(lab: PlatformLab, config: str, *options: str) -> None:
-    lab.config.write_text(config)
+    lab.config.write_text(pinned_text(config))
     lab.json("up", "--yes", "--no-smoke", *options, timeout=1300)
 
 
 def refusal(lab: PlatformLab, config: str) -> str:
-    lab.config.write_text(config)
+    lab.config.write_text(pinned_text(config))
     done = lab.run("--lab", "--json", "up", "--yes")
     assert done.returncode == 1, done.stdout
     return done.stdout + done.stderr
@@ -72,7 +74,7 @@ def test_a_claim_is_not_deleted_for_another_setting(lab: PlatformLab) -> None:
     said = refusal(lab, ON + "storage: {class: none}\n")
     assert "PersistentVolumeClaim monitoring/prometheus would be deleted" in said
     assert "--allow-data-loss" in said
-    lab.config.write_text(ON)
+    lab.config.write_text(pinned_text(ON))
 
 
 def test_the_add_ons_and_their_data_outlast_the_last_worker(lab: PlatformLab) -> None:

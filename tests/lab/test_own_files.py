@@ -11,6 +11,8 @@ from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 from webhook import ADDRESS, PORT, Webhook
 
+from reference_platform import pinned_text
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
@@ -77,7 +79,7 @@ def write(lab, files):
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
     made = PlatformLab(tmp_path_factory.mktemp("files") / "cluster.yaml", free_instance("f"))
-    write(made, {"cluster.yaml": CONFIG, **FILES})
+    write(made, {"cluster.yaml": pinned_text(CONFIG), **FILES})
     try:
         made("lab", "up", "--install", "--yes", timeout=3000)
         yield made

@@ -9,6 +9,8 @@ import pytest
 from instances import free_instance, state_of
 from platform_lab import PlatformLab, website
 
+from reference_platform import pinned_text
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(7200),
@@ -53,7 +55,7 @@ spec: {{minAvailable: 1, selector: {{matchLabels: {{app: waiting}}}}}}
 
 
 def test_an_upgrade_is_rehearsed_with_nothing_but_a_backup(tmp_path: Path) -> None:
-    (tmp_path / "cluster.yaml").write_text(CONFIG)
+    (tmp_path / "cluster.yaml").write_text(pinned_text(CONFIG))
     lab = PlatformLab(tmp_path / "cluster.yaml", free_instance("r"))
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)

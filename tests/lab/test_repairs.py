@@ -9,6 +9,8 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
+from reference_platform import pinned_text
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
@@ -73,8 +75,10 @@ def built(directory, masters):
         f"    - {{name: {name}, address: 10.110.190.2{n}, taints: []}}\n" for n, name in enumerate(masters, 2)
     )
     lab.config.write_text(
-        "name: repairs\nssh: {user: ubuntu}\nhosts:\n  lb: [{name: lb-1, address: 10.110.190.21}]\n"
-        f"  masters:\n{hosts}{SMALL}"
+        pinned_text(
+            "name: repairs\nssh: {user: ubuntu}\nhosts:\n  lb: [{name: lb-1, address: 10.110.190.21}]\n"
+            f"  masters:\n{hosts}{SMALL}"
+        )
     )
     try:
         lab("lab", "up", "--install", "--yes", timeout=1800)

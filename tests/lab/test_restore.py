@@ -401,6 +401,7 @@ backup:
         prefix: site/
         access_key: {{file: access-key}}
         secret_key: {{file: secret-key}}
+  volumes: {{enabled: false}}
   schedule: {{enabled: true, calendar: "*-*-* *:*:00/20", delay: 5s}}
 """
 

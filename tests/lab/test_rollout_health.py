@@ -13,6 +13,7 @@ from platform_lab import PlatformLab, wait_for
 
 from mlops_infra.addons.gpu.driver import PLUGIN_SETTINGS
 from mlops_infra.phases.lifecycle.health import NOTED
+from reference_platform import pinned_text
 
 pytestmark = [
     pytest.mark.lab,
@@ -53,7 +54,7 @@ def platform(tmp_path_factory, can_have_a_lab):
         yield running
         return
     lab = PlatformLab(tmp_path_factory.mktemp("health") / "cluster.yaml", free_instance("h"))
-    lab.config.write_text(CONFIG)
+    lab.config.write_text(pinned_text(CONFIG))
     try:
         lab("lab", "up", "--install", "--minimal-mirror", "--yes", timeout=2400)
         up(lab)

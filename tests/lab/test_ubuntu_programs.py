@@ -11,6 +11,7 @@ import pytest
 from instances import free_instance
 from platform_lab import MAIN, PlatformLab, wait_for
 
+from reference_platform import pinned_text
 from ubuntu_programs import coreutils, sudo_rs
 
 pytestmark = [
@@ -42,7 +43,7 @@ sudo --version | grep -q sudo-rs
 @pytest.fixture(scope="module")
 def one(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PlatformLab]:
     lab = PlatformLab(tmp_path_factory.mktemp("ubuntu") / "cluster.yaml", free_instance("u"))
-    lab.config.write_text(CONFIG)
+    lab.config.write_text(pinned_text(CONFIG))
     try:
         lab("lab", "up", "--install", "--yes", timeout=1800)
         for program, name in ((coreutils("0.8.0"), "uutils"), (sudo_rs(), "sudo-rs")):

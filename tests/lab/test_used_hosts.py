@@ -19,6 +19,7 @@ from mlops_infra.mirror.apt_repository import packages_index
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.debian import closure
 from mlops_infra.mirror.progress import say_through
+from reference_platform import pinned_text
 
 pytestmark = [
     pytest.mark.lab,
@@ -58,7 +59,7 @@ OWN_ROOT = """mkdir -p /etc/containerd; echo 'root = "/srv/containerd"' >/etc/co
 def used_lab(directory: Path, config: str) -> Iterator[PlatformLab]:
     """Its hosts have a repository with PACKAGES."""
     lab = PlatformLab(directory / "cluster.yaml", free_instance("d"))
-    lab.config.write_text(config)
+    lab.config.write_text(pinned_text(config))
     debs = closure("trixie", Cache(default_directory().parent / "tests"), say_through(None), PACKAGES)
     served = None
     try:

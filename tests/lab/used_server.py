@@ -27,6 +27,7 @@ from mlops_infra.mirror.apt_repository import packages_index
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.debian import closure
 from mlops_infra.mirror.progress import say_through
+from reference_platform import pinned_text
 
 HOST = "master-1"
 ADDRESS = "10.110.190.11"
@@ -92,7 +93,7 @@ def repository(lab: PlatformLab) -> Path:
 
 def start(lab: PlatformLab) -> None:
     """Starts the host, with the older stand-in for NVIDIA's driver."""
-    lab.config.write_text(CONFIG)
+    lab.config.write_text(pinned_text(CONFIG))
     lab("lab", "up", "--install", "--yes", "--minimal-mirror", timeout=5000)
 
 

@@ -22,7 +22,6 @@ from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.versions import Versions
-from mlops_infra.phases.addon.registry import addons
 from mlops_infra.ui.console import write
 
 __all__ = ["main", "proposal", "remarks"]
@@ -66,7 +65,7 @@ def remarks(offered: Mapping[str, Iterable[str]]) -> Iterator[str]:
             new = (v for minor, v in latest.items() if minor not in known and is_older([*known.values()][-1].last, v))
             yield from (f"{component} {version} is a new minor release: add it with its end of life" for version in new)
             continue
-        tested = addons()[component].supported if component in addons() else Versions.model_fields[component].default
+        tested = Versions.model_fields[component].default
         newest = max(latest.values(), key=_key, default="")
         if newest and is_older(tested, newest):
             yield f"{component} {newest} is newer than the tested {tested}"

@@ -38,6 +38,7 @@ from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.programs import INSTALL
 from mlops_infra.testing.shell import expanded
+from reference_platform import reference_cluster
 
 __all__ = ["EXCLUDED", "main", "scripts"]
 
@@ -73,7 +74,7 @@ _SITE = {
 
 def scripts() -> dict[str, str]:
     """Text by name; of equal ones the first."""
-    cluster = Cluster.model_validate(_SITE)
+    cluster = reference_cluster(_SITE)
     found = [*_templates(), *_installation(cluster), *_constants(), *_made(cluster)]
     first = {text: name for name, text in reversed(found)}
     return {name: text for text, name in first.items()}

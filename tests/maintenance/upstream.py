@@ -30,7 +30,7 @@ from mlops_infra.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
-from mlops_infra.model.sections.versions import Versions, tested_with
+from mlops_infra.model.sections.versions import tested_with
 from mlops_infra.phases.host.distribution import SUPPORTED, oldest_containerd
 from mlops_infra.phases.kubeadm.releases import pause_image
 from mlops_infra.pod.common.image_name import ImageName
@@ -60,9 +60,10 @@ class Checked:
 
 
 def kubernetes_versions() -> tuple[str, ...]:
-    """The default, that of `init`, and those that `upgrade` chooses."""
-    known, default = releases(), Versions().kubernetes
-    return tuple(dict.fromkeys((default, *upgrade_path(default, known.upgrade_to), known.newest_platform)))
+    """The reference platform's, the default, and those that `upgrade` chooses."""
+    known = releases()
+    oldest = known.earlier_defaults["kubernetes"]
+    return tuple(dict.fromkeys((oldest, *upgrade_path(oldest, known.upgrade_to), known.newest_platform)))
 
 
 def check(homes: Homes) -> Iterator[Checked]:

@@ -16,9 +16,9 @@ from mlops_infra.addons.logging.store import _free_port
 from mlops_infra.core import Change, Facts
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.objects import config_map, namespace
 from mlops_infra.resources import ApiObjects
+from reference_platform import reference_cluster
 from sample_objects import deployment, port, service
 
 pytestmark = needs_binaries
@@ -155,7 +155,7 @@ def test_only_our_earlier_log_store_gives_up_its_node_port(master: Sandbox) -> N
     converge(master, ApiObjects("logs", (namespace(NAMESPACE), store("opensearch", 30428)), inventory="logging"))
     by_hand(master, "create", store("elasticsearch", 30429))
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}]}
-    cluster = Cluster.model_validate(
+    cluster = reference_cluster(
         {"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, "logging": {"store": "victorialogs"}}
     )
     objects = (namespace(NAMESPACE), store("victoria-logs", 30428))

@@ -11,10 +11,10 @@ from products import KUBEADM
 from sandbox import Sandbox
 
 from mlops_infra.core import Secret
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.certificates import certificates_phase
 from mlops_infra.resources import GuardedCommand
+from reference_platform import reference_cluster
 
 pytestmark = needs_binaries
 PKI = "/etc/kubernetes/pki"
@@ -39,7 +39,7 @@ def master() -> Iterator[Sandbox]:
 def test_new_names_are_served_at_once(master: Sandbox) -> None:
     # kubeadm refuses the loopback address on which the API server of the sandbox listens.
     host = {"name": "m1", "address": "192.0.2.9"}
-    cluster = Cluster.model_validate(
+    cluster = reference_cluster(
         {"name": "one", "ssh": {"user": "o"}, "hosts": {"masters": [host]}, "kubeadm": {"cert_sans": NAMES}}
     )
     context = PhaseContext(Secret(""), lambda _: b"", lambda _: b"")

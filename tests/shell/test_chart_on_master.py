@@ -15,12 +15,12 @@ from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.user_addons.helm import PROGRAM
 from mlops_infra.phases.user_addons.phase import with_user_addons
 from mlops_infra.render.catalogue import HELM_FROM_CONDA
+from reference_platform import reference_cluster
 
 pytestmark = [*needs_binaries, pytest.mark.tools]
 TEMPLATE = """\
@@ -71,7 +71,7 @@ def planned(master, program, tmp_path, monkeypatch):
         (tmp_path / "values.yaml").write_text(f"{{login: login, name: {name}}}")
         own = {"name": "own", "namespace": "new", "chart": "chart", "values": "values.yaml", **more}
         site = {"name": "a", "ssh": {"user": "u"}, "hosts": {"masters": [{"name": "m", "address": "10.0.0.1"}]}}
-        cluster = Cluster.model_validate(site | {"addons": [{"name": "later", "manifests": "later.yaml"}, own]})
+        cluster = reference_cluster(site | {"addons": [{"name": "later", "manifests": "later.yaml"}, own]})
         cluster = cluster.model_copy(update={"mirrors": cluster.mirrors.model_copy(update={"files": "file:///srv"})})
         later, chart = prepare(cluster, Site(tmp_path / "cluster.yaml"), Helm(None))
         rendered = list(rendered_on_master(*plan(cluster, (later, chart)), master.run))

@@ -15,12 +15,12 @@ from sandbox import SHELLS, Sandbox, needs_root
 
 from mlops_infra.app.doctor import support_bundle as use
 from mlops_infra.doctor.scrub import Scrubber
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.testing.transport import FakeTransport
 from mlops_infra.transport import Reply, Target
 from mlops_infra.transport.errors import Refused
 from mlops_infra.ui.doctor_page import index_page
+from reference_platform import reference_cluster
 
 pytestmark = needs_root
 
@@ -87,7 +87,7 @@ def platform(tmp_path: Path) -> Any:
     run = site.runs / "r1"
     run.mkdir(parents=True)
     (run / "output.log").write_text(f"{PEM}\n{JWT}\ntoken: {WORD}\n")
-    cluster = Cluster.model_validate({"name": "c", "ssh": {"user": "u"}, "hosts": hosts})
+    cluster = reference_cluster({"name": "c", "ssh": {"user": "u"}, "hosts": hosts})
     return SimpleNamespace(cluster=cluster, site=site)
 
 

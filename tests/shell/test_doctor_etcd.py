@@ -13,7 +13,7 @@ from sandbox import Sandbox, needs_root
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.probes import ScriptOutput, parse_json
 from mlops_infra.mirror import default_directory
-from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 ETCD = shutil.which("etcd") or str(
     next(iter(sorted(default_directory().parent.glob("products/etcd-*/etcd"), reverse=True)), "")
@@ -36,7 +36,7 @@ for name in server healthcheck-client; do
 done
 """
 QUESTION = p.control_plane(
-    Cluster.model_validate(
+    reference_cluster(
         {"name": "c", "ssh": {"user": "u"}, "hosts": {"masters": [{"name": "m1", "address": "127.0.0.1"}]}}
     ).host_named("m1")
 )

@@ -15,6 +15,7 @@ from mlops_infra.core.process_start import seconds_from_boot_to_start
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 pytestmark = needs_root
 
@@ -134,7 +135,7 @@ def cluster_of() -> Cluster:
         "lb": [{"name": "lb1", "address": "10.0.0.20"}],
         "masters": [{"name": f"m{i}", "address": f"10.0.0.{i}"} for i in (1, 2, 3)],
     }
-    return Cluster.model_validate({"name": "c", "ssh": {"user": "u"}, "hosts": hosts})
+    return reference_cluster({"name": "c", "ssh": {"user": "u"}, "hosts": hosts})
 
 
 def test_the_number_of_programs_does_not_grow_with_the_certificates(host: Sandbox) -> None:

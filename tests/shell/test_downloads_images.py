@@ -12,8 +12,8 @@ from download_servers import TOKEN, serving
 
 from mlops_infra.app.downloads.images import image_findings
 from mlops_infra.core import Secret
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.needs import ImageNeed
+from reference_platform import reference_cluster
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
 
@@ -49,7 +49,7 @@ def world(certificate):
                 "workers": [{"name": "w1", "address": "10.0.0.21"}],
             }
             settings = {"host": {"http_proxy": proxy.url}, "mirrors": {"registries": mirrors or {}}}
-            cluster = Cluster.model_validate({"name": "c", "ssh": {"user": "ops"}, "hosts": hosts, **settings})
+            cluster = reference_cluster({"name": "c", "ssh": {"user": "ops"}, "hosts": hosts, **settings})
             logins = {urlsplit(mirror.url).netloc: Secret(login)} if login else {}
             return list(image_findings(cluster, [ImageNeed(image, ("m1", "w1"), everywhere)], logins, run))
 
@@ -162,7 +162,7 @@ def test_a_node_that_may_have_other_registries_is_not_refused(world):
 def test_the_time_limit_follows_the_scale_and_a_refusal_after_it_names_the_setting():
     hosts = {"masters": [{"name": "m1", "address": "10.0.0.11"}]}
     settings = {"timeouts": {"scale": 3}, "mirrors": {"registries": {"docker.io": "http://mirror.test"}}}
-    cluster = Cluster.model_validate({"name": "c", "ssh": {"user": "ops"}, "hosts": hosts, **settings})
+    cluster = reference_cluster({"name": "c", "ssh": {"user": "ops"}, "hosts": hosts, **settings})
 
     def run(_, script):
         """A prepared answer: the mirror says 404, and the registry nothing."""

@@ -13,9 +13,9 @@ from mlops_infra.app.downloads.packages import package_findings, read_offer
 from mlops_infra.core import Secret
 from mlops_infra.mirror.apt_repository import SigningKey
 from mlops_infra.mirror.deb import Deb, DebFile
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.needs import PackageNeed
 from mlops_infra.resources import AptRepository
+from reference_platform import reference_cluster
 
 pytestmark = pytest.mark.skipif(not (shutil.which("apt-get") and shutil.which("gpg")), reason="needs apt and gpg")
 
@@ -45,7 +45,7 @@ def world(key, tmp_path):
         def offer(packages, *, login="", kubeadm="", url=f"{site.url}/apt", codename="trixie", **settings):
             hosts = {"masters": [{"name": "m1", "address": "10.0.0.11"}]}
             mirrors = {} if settings else {"apt": [{"name": "ours", "url": url, "key_file": "key"}]}
-            made.cluster = Cluster.model_validate(
+            made.cluster = reference_cluster(
                 {"name": "c", "ssh": {"user": "ops"}, "hosts": hosts, "mirrors": mirrors, **settings}
             )
             repository = AptRepository("ours", url.format(codename=codename), key.armoured())

@@ -15,10 +15,10 @@ from mlops_infra.core import Facts, System
 from mlops_infra.doctor.checks.host.packages import _dpkg
 from mlops_infra.doctor.view import View
 from mlops_infra.engine.observation import Observation
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.driver import Driver, DriverUpdate
 from mlops_infra.operations.patch import BootState, Updates, boot_probe, boot_state
 from mlops_infra.resources import Packages
+from reference_platform import reference_cluster
 
 pytestmark = [needs_root, pytest.mark.long]
 
@@ -239,7 +239,7 @@ def test_the_running_kernel_stays_although_its_common_headers_are_unfinished(san
 def follow_doctor(box: Sandbox) -> None:
     """Runs the remedy of `host.dpkg` for a host that is not a node yet."""
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}]}
-    cluster = Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts})
+    cluster = reference_cluster({"name": "a", "ssh": {"user": "u"}, "hosts": hosts})
     facts = box.observe(_dpkg.needs(cluster, cluster.nodes[0]))
     facts = Facts({**facts, System(): replace(facts.value(System()), kernel=OLD)})
     finding = _dpkg.judge(View(cluster, Observation({"m": facts}), datetime.now(UTC)), "m")

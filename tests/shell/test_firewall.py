@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.firewall import rules
 from mlops_infra.render import render
+from reference_platform import reference_cluster
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not shutil.which("nft") or not shutil.which("ip"), reason="needs root, nft and iproute2"
@@ -105,7 +105,7 @@ def text(**security: object) -> str:
         "workers": [{"name": "w", "address": NODE}],
     }
     site = {"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, "security": {"firewall": True, **security}}
-    cluster = Cluster.model_validate(site)
+    cluster = reference_cluster(site)
     return rules(cluster, cluster.hosts.masters[0])
 
 

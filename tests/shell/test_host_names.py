@@ -11,7 +11,7 @@ from sandbox import Sandbox
 from mlops_infra.addons.ingress.reserved import claims, policy_objects
 from mlops_infra.addons.ingress.wildcard import wildcard_script
 from mlops_infra.kube.objects import Object
-from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 pytestmark = needs_binaries
 DOMAIN = "ml.example.org"
@@ -21,7 +21,7 @@ BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
 def cluster(controller, **more):
     hosts = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
     parts = {"ingress": {"domain": DOMAIN, "controller": controller}, "ml": {"tracking": True}}
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **parts | more})
+    return reference_cluster({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **parts | more})
 
 
 def ingress(host="shop.example.org", path="/api", namespace="apps", spec=(), **annotations):

@@ -8,7 +8,7 @@ import pytest
 from sandbox import Sandbox, needs_root
 
 from mlops_infra.addons.logging.journals import STATE, sender
-from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 pytestmark = needs_root
 
@@ -45,7 +45,7 @@ def host(sandbox: Sandbox) -> Sandbox:
         "masters": [{"name": "m1", "address": "10.0.1.1"}],
         "workers": [{"name": "w1", "address": "10.0.2.1"}, {"name": "w2", "address": "10.0.2.2"}],
     }
-    cluster = Cluster.model_validate({"name": "demo", "ssh": {"user": "o"}, "hosts": hosts})
+    cluster = reference_cluster({"name": "demo", "ssh": {"user": "o"}, "hosts": hosts})
     script = sender(cluster, cluster.host_named("lb-1")).replace("sleep 3", "sleep 0.1").replace("2000", "20")
     assert sandbox.exchange("cat >/tmp/sender", script.encode()).rc == 0
     sandbox.run(STANDINS)

@@ -4,16 +4,17 @@ import pytest
 from products import KUBEADM
 from sandbox import Sandbox, needs_root
 
-from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
+from mlops_infra.model.cluster import ENCRYPTION_FILE
 from mlops_infra.phases.kubeadm.config import cluster_configuration
 from mlops_infra.phases.kubeadm.damaged import intact_manifests
 from mlops_infra.phases.kubeadm.node_settings import node_settings
 from mlops_infra.render import to_yaml
+from reference_platform import reference_cluster
 
 pytestmark = [needs_root, pytest.mark.skipif(not KUBEADM, reason="the lab has built no kubeadm here yet")]
 
 HOSTS = {"masters": [{"name": "m", "address": "10.0.0.11"}]}
-CLUSTER = Cluster.model_validate(
+CLUSTER = reference_cluster(
     {"name": "site", "ssh": {"user": "ops"}, "hosts": HOSTS, "security": {"encrypt_secrets": True}}
 )
 ETCD, SERVER, *OTHERS = intact_manifests(CLUSTER, CLUSTER.hosts.masters[0])

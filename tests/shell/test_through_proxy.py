@@ -19,13 +19,13 @@ from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.debian import monitoring_packages
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import say_through
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.packed import tar_of
 from mlops_infra.phases.backup import backup_phase
 from mlops_infra.phases.context import BackupInputs, MonitoringInputs, PhaseContext
 from mlops_infra.phases.volumes import volume_script, volume_settings
 from mlops_infra.render import render
 from mlops_infra.resources import File
+from reference_platform import reference_cluster
 
 pytestmark = [needs_root, pytest.mark.tools]
 
@@ -109,7 +109,7 @@ def proxied(box):
 
 
 def site(proxy_for, **sections):
-    return Cluster.model_validate(
+    return reference_cluster(
         {
             "name": "site",
             "ssh": {"user": "u"},

@@ -9,11 +9,11 @@ import pytest
 from sandbox import Sandbox, needs_root
 
 from mlops_infra.core import System
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.docker import DOCKER_PROBES
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.report import parse_report
 from mlops_infra.phases.preflight.used_hosts import used_findings, used_script
+from reference_platform import reference_cluster
 
 pytestmark = needs_root
 
@@ -51,7 +51,7 @@ def packages(box: Sandbox, installed: dict[str, str], offered: dict[str, str] | 
 
 def found(box: Sandbox, **parts: Any) -> list[PreflightFinding]:
     hosts = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
-    cluster = Cluster.model_validate({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, **parts})
+    cluster = reference_cluster({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, **parts})
     (master,) = cluster.hosts.masters
     output = box.run(f"{used_script(cluster, master)}wait; [ ! -e /tmp/prepared ] || echo prepared yes")
     return list(used_findings(cluster, master, parse_report(output), box.observe({System(), *DOCKER_PROBES})))

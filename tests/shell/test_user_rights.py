@@ -21,18 +21,18 @@ from mlops_infra.addons.ingress.reserved import policy_objects
 from mlops_infra.app.access.grant import GROUP, _roles, new_grant
 from mlops_infra.app.access.listing import bindings
 from mlops_infra.core import ABSENT, Facts
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import AUDITOR, VIEWER, access_phase, team_role
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.grant_bindings import ReadersOfNamespaces
+from reference_platform import reference_cluster
 from role_table import column
 
 pytestmark = [*needs_binaries, pytest.mark.long]
 
 DOMAIN = "ml.example.test"
 TEAMS = ("vision", "speech")
-CLUSTER = Cluster.model_validate(
+CLUSTER = reference_cluster(
     {
         "name": "ml",
         "ssh": {"user": "ubuntu"},

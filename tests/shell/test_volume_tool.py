@@ -8,11 +8,11 @@ import pytest
 from sandbox import Sandbox, needs_root
 
 from mlops_infra.core import Secret
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.packed import tar_of
 from mlops_infra.phases.context import BackupInputs
 from mlops_infra.phases.volumes import METRICS, is_selected, volume_script, volume_settings
 from mlops_infra.render import render
+from reference_platform import reference_cluster
 
 pytestmark = [needs_root, pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")]
 
@@ -59,7 +59,7 @@ def box():
 def install(box, *places, more=None, **volumes):
     ssh = {"user": "u", "directory": "/tmp/vault", "identity": "key", "host_key": HOST_KEY}
     copies = [{"name": name, "ssh": {"address": f"{name}.test", **ssh}} for name in places or ["vault"]]
-    cluster = Cluster.model_validate(
+    cluster = reference_cluster(
         {
             "name": "site",
             "ssh": {"user": "u"},

@@ -11,8 +11,8 @@ import pytest
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.site_stores import login_findings
 from mlops_infra.core import Secret
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
+from reference_platform import reference_cluster
 
 from .conftest import Site
 
@@ -50,7 +50,7 @@ def findings(site, server, password=PASSWORD, *, has_ca=True, **changes):
     database = {"address": "127.0.0.1", "port": server[0], "name": "ml", "user": USER, "password": password, **changes}
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}]}
     ml = {"tracking": True, "database": database}
-    cluster = Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "ml": ml})
+    cluster = reference_cluster({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "ml": ml})
     texts = {"ml.database.ca_file": server[1]} if has_ca else {}
     context = PhaseContext(Secret("s"), bytes, bytes, secrets={"ml-database": Secret(password)}, texts=texts)
     return list(login_findings(Stores(cluster, context), "m", site.transport().connect(site.target).forward))

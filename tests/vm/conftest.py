@@ -15,6 +15,7 @@ from mlops_infra.lab.requirements import missing_packages
 from mlops_infra.mirror import MirrorPlan, default_directory
 from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS
 from mlops_infra.model.load import load_cluster
+from reference_platform import pinned_text
 from vm.guest import QEMU
 from vm.guest_disk import run
 
@@ -39,7 +40,7 @@ def _can_have_a_guest() -> None:
 @pytest.fixture(scope="session")
 def smallest() -> str:
     """A cluster.yaml without `ssh` and `hosts`. Flannel is its only add-on."""
-    return SMALLEST
+    return pinned_text(SMALLEST)
 
 
 @pytest.fixture(scope="session")
@@ -53,6 +54,8 @@ def wheel(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def mirror(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The lab's mirror, with all that `lab up` would build."""
     config = tmp_path_factory.mktemp("mirror") / "cluster.yaml"
-    config.write_text(SMALLEST + "ssh: {user: admin}\nhosts: {masters: [{name: one, address: 10.0.0.2}]}\n")
+    config.write_text(
+        pinned_text(SMALLEST) + "ssh: {user: admin}\nhosts: {masters: [{name: one, address: 10.0.0.2}]}\n"
+    )
     plan = MirrorPlan.of(load_cluster(config).cluster).with_components(*OPTIONAL_COMPONENTS)
     return ensure_built(default_directory(), plan=plan).directory

@@ -8,6 +8,7 @@ import pytest
 
 from mlops_infra.addons.shared.report import LINKS, RUN
 from mlops_infra.phases.context import TEXTFILES
+from reference_platform import pinned
 from vm.guest import ON_TIME, running
 from vm.guest_disk import ADDRESS, USER
 
@@ -43,7 +44,7 @@ def configure(guest, export):
         "ml": {"shared": {"nfs": f"{ADDRESS}:{export}"}} if export else {},
         "timeouts": {"scale": min(guest.processor.slowness, 2)},
     }
-    (guest.logs / "cluster.yaml").write_text(json.dumps(settings))
+    (guest.logs / "cluster.yaml").write_text(json.dumps(pinned(settings)))
 
 
 def python(guest, *words, rc=0):

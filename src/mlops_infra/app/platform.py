@@ -11,16 +11,18 @@ from typing import Any
 
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.guards.unread import probes_needed_for, unread_findings
-from mlops_infra.app.inputs.phase_inputs import phase_context
+from mlops_infra.app.inputs.phase_inputs import phase_context, values_copy
 from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse, refuse_late
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
 from mlops_infra.app.site.guards import format_findings, unknown_secrets
+from mlops_infra.app.site.new_defaults import recorded_values, trusts_masters
 from mlops_infra.app.site.notes import notes_of
 from mlops_infra.app.site.record import FORMAT_FILE, Record, record_of
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
+from mlops_infra.app.site.running_values import is_noted_for_file, known_values, note_values
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import Status, status_of, status_probes
@@ -41,6 +43,7 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.omitted import Values
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe
@@ -113,7 +116,7 @@ class Platform:
     """Use with `open_platform`. Every observation and plan is a value of its own; the platform keeps none of them."""
 
     def __init__(self, context: SiteContext, request: Request, transport: SshTransport) -> None:
-        self._context = context
+        self._context = replace(context, sections=request.sections)
         self.request = request
         self.transport = transport
         self._shared = _Shared()
@@ -148,7 +151,8 @@ class Platform:
     def with_context(self, context: SiteContext, **request: Any) -> Platform:
         """A copy that shares connections and lock. `request`: the fields of the request that differ."""
         other = copy(self)
-        other._context, other.request = context, replace(self.request, **request)
+        other.request = replace(self.request, **request)
+        other._context = replace(context, sections=other.request.sections)
         return other
 
     def with_cluster(self, cluster: Cluster) -> Platform:
@@ -156,7 +160,8 @@ class Platform:
 
     def reread(self, **request: Any) -> Platform:
         """A copy with cluster.yaml as it is now."""
-        return self.with_context(open_site(self.request.config, self.request.lab), **request)
+        running = self.request.running or known_values(self.context.site) or self.context.running
+        return self.with_context(open_site(self.request.config, self.request.lab, running=running), **request)
 
     @contextmanager
     def locked(self, hosts: Sequence[str]) -> Iterator[None]:
@@ -229,7 +234,12 @@ class Platform:
             self._preconnect()
         of_guards = preflight_probes(self.cluster)
         queries = merged(status_probes(self.cluster), of_guards)
+        had = self._planned_for()
         phases, engine, plan, seen = self._first_plan(queries)
+        if had != self._planned_for():
+            # The queries and the doubts were for another platform.
+            engine.close()
+            return self.plan()
         seed = choose_seed(self.cluster, seen.facts)
         first_answers = seen.api
         context, kept, away = as_running(self.context, seen, self.request.upgrade, self._other_runtimes(seen))
@@ -302,10 +312,14 @@ class Platform:
         file_findings(self.context)  # without a broken file the plan would show its rules as removed
         self._preconnect()
         queries = merged(merged(status_probes(self.cluster), preflight_probes(self.cluster)), more or {})
+        had = self._planned_for()
         assumed, (phases, engine) = self.generated, self._phases(None)
         seen, asked = engine.observe(queries), _asked_at_api(phases).union(queries.get(API, ()))
         if refusal := unknown_secrets(self._learn(seen), self.generated, seen):
             raise InfraError(refusal.brief, cause=refusal.cause, remedy=refusal.remedy)
+        if had != self._planned_for():
+            engine.close()
+            return self.survey(more)
         seed = choose_seed(self.cluster, seen.facts)
         running = self.with_context(as_running(self.context, seen, self.request.upgrade, self._other_runtimes(seen))[0])
         if running.context != self.context or assumed != self.generated or seed != self.cluster.hosts.masters[0].name:
@@ -345,14 +359,19 @@ class Platform:
         reached = targets(self.cluster, self.context.site.config.parent)
         self.transport.preconnect(target for name, target in reached.items() if not limit or name in limit)
 
+    def _planned_for(self) -> tuple[Cluster, Values]:
+        """What the masters' record can change in the phases, besides the secrets."""
+        return self.cluster, values_copy(self.context)
+
     def _first_plan(self, queries: ProbesByHost) -> tuple[tuple[Phase, ...], Engine, Plan, Observation]:
         """Plans with this workstation's copies of the secrets, and again if the masters have others."""
+        had = self._planned_for()
         assumed, (phases, engine) = self.generated, self._phases(None)
         try:
             plan, seen = _planned(engine, queries)
         except SelectionRefused:
             self._learn(engine.observation or Observation({}))
-            if assumed == self.generated:
+            if assumed == self.generated and had == self._planned_for():
                 raise
         else:
             # Where nothing is to be written, masters outside of the selection are not asked.
@@ -385,6 +404,10 @@ class Platform:
             with self.with_context(self.context, limit=(), phases=None).engine_over(unasked) as engine:
                 facts |= engine.observe(dict.fromkeys(unasked, RECORD_PROBES)).facts
         record = self.truth.record = record_of(self.cluster, facts)
+        if self.request.running is None and (values := recorded_values(self.context, record)) is not None:
+            self._context = self.context.with_running(values)
+            if record.config and not record.silent and not self.request.preview:
+                note_values(self.context.site, values)
         return record
 
     def _install_phases(self, seed: str | None) -> tuple[Phase, ...]:
@@ -448,17 +471,24 @@ class Platform:
 
 @contextmanager
 def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None = None) -> Iterator[Platform]:
-    """Reads the file; no host is connected before the first observation. `ask_secret` gets the question to print.
+    """Reads the file. `ask_secret` gets the question to print.
+
+    It asks the masters for the values that the platform runs with, unless this workstation has noted them for this
+    file. No other host is connected before the first observation.
 
     Raises ConfigProblems.
     """
-    context = open_site(request.config, request.lab)
+    context = open_site(request.config, request.lab, running=request.running)
     check_names(context.cluster, request.limit, "--limit")
     check_names(context.cluster, request.replace, "--replace")
     if not request.preview:
         context.site.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     platform = Platform(context, request, transport_of(context, ask_secret))
     try:
+        if request.running is None and trusts_masters(context) and not is_noted_for_file(context.site):
+            platform.record()
+            # What a command decides by must be observed by the command itself.
+            platform.truth.record = None
         yield platform
     finally:
         platform.close()

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.model.omitted import is_omitted
+from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import minor_of, parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addon.capabilities import KeepsData
@@ -43,12 +46,18 @@ def as_running(
     """
     context, found = with_earlier_readings(context, seen)
     context = _with_running_store(context, seen)
+    for addon in having(GuardsPlans):
+        cluster, findings = addon.decide_defaults(context.cluster, seen.api)
+        context = replace(context, cluster=cluster)
+        found += findings
     managed = managed_components(context.cluster)
     # Kubernetes is the first: others follow it.
     for name, version in _versions(seen, runtimes or {}).items():
         wanted = getattr(context.cluster.versions, name)
         if name in managed and name not in (*upgrade, *_UPGRADED_BY_UP) and is_older(version, wanted):
             found.append(pending_upgrade(name, wanted, version))
+            context = context.with_version(name, version)
+        elif name in managed and is_older(wanted, version) and _stays_newer(context, name, version):
             context = context.with_version(name, version)
     if (held := _not_upgraded(context, seen.api)) is not None:
         configured = cluster_version(seen.api)
@@ -65,6 +74,12 @@ def as_running(
         for name, since in away.items()
     )
     return replace(kept, maintenance=frozenset(away)), tuple(found), tuple(notes)
+
+
+def _stays_newer(context: SiteContext, name: str, version: str) -> bool:
+    """Whether an add-on keeps a version that is newer than the expected one, because cluster.yaml names no other."""
+    is_named = not is_omitted(context.document, f"versions.{name}")
+    return name in components() and (not is_named or version == getattr(context.declared, name))
 
 
 def _versions(seen: Observation, runtimes: Mapping[str, Facts]) -> dict[str, str]:

@@ -12,6 +12,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import UsageError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.omitted import Values
 from mlops_infra.phases.lb import phase as lb
 from mlops_infra.phases.passes.waits import READY
 
@@ -59,6 +60,13 @@ class Request:
     allow_result_loss: bool = False
     allow_pod_loss: bool = False
     evict_jobs: bool = False
+    running: Values | None = None
+    """The values of a bundle, which replace those of the masters."""
+
+    @property
+    def sections(self) -> frozenset[str] | None:
+        """The sections of cluster.yaml that a partial run applies on all hosts, or None for a whole run."""
+        return frozenset() if self.limit else self.phases
 
     @property
     def has_addons(self) -> bool:

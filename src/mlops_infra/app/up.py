@@ -10,7 +10,7 @@ from pathlib import Path
 from mlops_infra import __version__
 from mlops_infra.app.change import Person, change
 from mlops_infra.app.foreign_losses import Loss, losses_of
-from mlops_infra.app.inputs.phase_inputs import config_copy, phase_context
+from mlops_infra.app.inputs.phase_inputs import config_copy, phase_context, values_copy
 from mlops_infra.app.kubeconfig import fetch_after
 from mlops_infra.app.next_steps import NextSteps, next_steps
 from mlops_infra.app.outage.policies import drain_and_change, needs_drains, refuse_unconfirmed, with_drains
@@ -19,6 +19,7 @@ from mlops_infra.app.platform import Platform, Proposal, Request, exit_code_of_p
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import digest_of
+from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied
 from mlops_infra.app.smoke.basic import SmokeResult
@@ -174,6 +175,7 @@ def _recorded(planned: Proposal) -> Iterator[None]:
     for addon in having(KeepsData, platform.cluster):
         for path, note in addon.notes(platform.cluster, site).items():
             keep(site, path, note)
+    values = values_copy(platform.context)
     if planned.plan.is_empty:
         generated.store(site, new=False)
         if text == record.config:
@@ -181,11 +183,14 @@ def _recorded(planned: Proposal) -> Iterator[None]:
         yield
         return
     generated.store(site, new=True)
+    note_values(site, values)
     # A run that is interrupted leaves the masters with either.
     note_applied(site, record.config, text)
     selection = planned.engine.settings.selection
     others = [name for name in record.members if not selection.takes(StepId(RECORD, name))]
-    is_recorded = text == record.config and generated.secrets.items() <= record.secrets.items()
+    is_recorded = (
+        text == record.config and values == record.values and generated.secrets.items() <= record.secrets.items()
+    )
     if others and not (is_recorded and record.format == FORMAT):
         # A part of the file is applied: a colleague's file would undo that part, and their secrets would differ.
         phase = record_phase(platform.cluster, phase_context(platform.context, None, generated))

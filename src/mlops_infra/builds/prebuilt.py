@@ -8,13 +8,14 @@ from typing import Any
 
 from mlops_infra.builds.prometheus import COMMANDS
 from mlops_infra.mirror.versions import MirrorPlan, Versions
-from mlops_infra.model.releases.addons import components
-from mlops_infra.model.releases.data import minor_of
+from mlops_infra.model.releases.addons import supported_addons
+from mlops_infra.model.releases.data import minor_of, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 
 __all__ = ["CONDA_GARAGE", "buildable", "from_debian", "prebuilt"]
 
 CONDA_GARAGE = "2.2.0"
+_SUPPORTED = supported_addons(releases().newest_platform)
 
 
 def from_debian(versions: Any) -> dict[str, str]:
@@ -25,23 +26,23 @@ def from_debian(versions: Any) -> dict[str, str]:
     return {
         name: getattr(Versions(), name)
         for name in COMMANDS
-        if is_older(getattr(versions, name), minor_of(components()[name].supported))
+        if is_older(getattr(versions, name), minor_of(_SUPPORTED[name]))
     }
 
 
 def prebuilt(versions: Any) -> dict[str, str]:
     """The versions that replace those which would have to be compiled: Debian's, and conda-forge's Garage.
 
-    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io. Of Traefik 3.7 only the default and
-    the supported release are known to be available as Go modules, so the supported one replaces the others.
+    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io. Of Traefik 3.7 only the reference
+    platform's and the supported release are known to be available as Go modules, so the latter replaces the others.
     """
     found = from_debian(versions)
     if not os.environ.get("MLOPS_INFRA_COMPILE_GARAGE"):
         found["garage"] = CONDA_GARAGE
-    traefik = components()["traefik"]
-    is_available = versions.traefik in (traefik.default, traefik.supported)
-    if not is_available and minor_of(versions.traefik) == minor_of(traefik.supported):
-        found["traefik"] = traefik.supported
+    supported = _SUPPORTED["traefik"]
+    is_available = versions.traefik in (Versions().traefik, supported)
+    if not is_available and minor_of(versions.traefik) == minor_of(supported):
+        found["traefik"] = supported
     return found
 
 

@@ -15,17 +15,19 @@ app = typer.Typer(help="Show cluster.yaml or its JSON Schema; fetch the applied 
 def show(ctx: typer.Context) -> None:
     """Print cluster.yaml with all defaults, secrets masked.
 
+    Keys that stay as they run have the platform's values, once this workstation trusts its hosts.
     With --lab it includes the settings that the lab adds.
 
     Examples:  mlops-infra config show  |  mlops-infra --lab config show  |  mlops-infra config show --json
     """
     from mlops_infra.app.site.context import open_site
     from mlops_infra.app.site.effective_config import effective, effective_yaml
+    from mlops_infra.app.site.new_defaults import asked_if_unknown
     from mlops_infra.ui.config import show_json, show_text, show_warnings
 
     options = options_of(ctx)
     if options.json:
-        show_json(effective(open_site(options.config, options.lab).cluster))
+        show_json(effective(asked_if_unknown(open_site(options.config, options.lab)).cluster))
         return
     text, site = effective_yaml(options.config, options.lab)
     show_warnings(site.warnings)

@@ -106,12 +106,13 @@ def show(
 
 @contextmanager
 def connected(options: Options) -> Iterator[tuple[Output, SiteContext, SshTransport]]:
-    """For commands that use the hosts without a plan. No host is connected before it is used."""
+    """For commands that use the hosts without a plan."""
     from mlops_infra.app.site.context import open_site
+    from mlops_infra.app.site.new_defaults import asked_if_unknown
     from mlops_infra.app.site.ssh_targets import transport_of
 
     out = output_of(options)
-    context = open_site(options.config, options.lab)
+    context = asked_if_unknown(open_site(options.config, options.lab), out.ask_secret)
     with closing(transport_of(context, out.ask_secret)) as transport:
         yield out, context, transport
 

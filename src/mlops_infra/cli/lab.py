@@ -44,7 +44,7 @@ def up(
 
     Examples:  mlops-infra lab up --install  |  mlops-infra lab up --no-mirror --debian12 worker-1
     """
-    from mlops_infra.app.site.pinned_manifests import load_for_mirror
+    from mlops_infra.app.site.for_mirror import load_for_lab
     from mlops_infra.lab.lifecycle import up as boot
 
     if debian12 and no_debian12:
@@ -53,7 +53,7 @@ def up(
         raise UsageError("--minimal-mirror cannot be combined with --no-mirror")
     options = options_of(ctx)
     chosen: list[str] | None = [] if no_debian12 else (debian12 or None)
-    cluster = load_for_mirror(options.config)
+    cluster = load_for_lab(options.config)
     boot(
         cluster,
         options.config,

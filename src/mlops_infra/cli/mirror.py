@@ -73,7 +73,7 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     Examples:  mlops-infra mirror build --kubernetes 1.32.13
     mlops-infra mirror build --from upstream --release noble --with monitoring /srv/mirror
     """
-    from mlops_infra.app.site.pinned_manifests import load_for_mirror
+    from mlops_infra.app.site.for_mirror import load_for_mirror
     from mlops_infra.app.user_addons.mirror import mirror_addons
     from mlops_infra.builds.mirror import build_mirror
     from mlops_infra.mirror import Homes, MirrorPlan, default_directory, facts_of
@@ -82,8 +82,8 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     from mlops_infra.ui.lab import progress
 
     options = options_of(ctx)
-    cluster = load_for_mirror(options.config) if options.config.exists() else None
-    plan = (MirrorPlan.of(cluster) if cluster else MirrorPlan()).with_components(*extra)
+    cluster = load_for_mirror(options.config, lab=options.lab) if options.config.exists() else None
+    plan = (MirrorPlan.of(cluster) if cluster else MirrorPlan.of_defaults()).with_components(*extra)
     directory = directory or default_directory()
     if source is From.AUTO and not options.lab:
         # A mirror from source has stand-ins, which a site must never get because of a failed connection.

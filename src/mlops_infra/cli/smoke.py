@@ -27,6 +27,7 @@ def smoke(
     failed; each failure comes with its likely cause and the next command.
     """
     from mlops_infra.app.site.context import open_site
+    from mlops_infra.app.site.new_defaults import asked_if_unknown
     from mlops_infra.app.smoke.run import smoke_test
     from mlops_infra.ui.smoke import smoke_shape, smoke_text
 
@@ -35,7 +36,8 @@ def smoke(
         raise UsageError(
             "--ml and --full are separate tests", remedy="mlops-infra smoke --full; mlops-infra smoke --ml"
         )
-    terminal, site = flow.terminal_of(options, {}), open_site(options.config, options.lab)
+    terminal = flow.terminal_of(options, {})
+    site = asked_if_unknown(open_site(options.config, options.lab), terminal.ask_secret)
     if ml:
         from mlops_infra.cli.smoke_ml import smoke_test_of_ml
 

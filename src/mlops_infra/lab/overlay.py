@@ -25,10 +25,7 @@ _FEWER_SAMPLES = {"io.containerd.cri.v1.runtime": {"stats_collect_period": "30s"
 """containerd 2.3 samples each container every second. For the containers of all hosts that takes half a core."""
 _WANTED_OPEN_FILES = 1048576  # the value in containerd's systemd unit
 _FILES_PER_CONNECTION = 5  # HAProxy needs two per connection and some more
-_NO_EVICTION: dict[str, Any] = {
-    "imageGCHighThresholdPercent": 100,
-    "evictionHard": {"nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"},
-}
+_NO_DISK_THRESHOLDS = {"nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"}
 # These settings do not belong to a network namespace: hosts that share the kernel cannot set them.
 _SHARED_SYSCTLS = (
     "fs.file-max",
@@ -93,7 +90,10 @@ def make_overlay(
             },
             "max_open_files": _open_files(cluster, open_files),
         },
-        "kubelet": {"config": (_NO_EVICTION if shared_disk else {}) | ({"failCgroupV1": False} if cgroup_v1 else {})},
+        "kubelet": {
+            "config": (_without_disk_eviction(cluster) if shared_disk else {})
+            | ({"failCgroupV1": False} if cgroup_v1 else {})
+        },
         "versions": {},
         "kubeadm": {
             "ignore_preflight_errors": ["HTTPProxyCIDR"],
@@ -116,6 +116,13 @@ def make_overlay(
     if any(folder.nfs for folder in cluster.ml.folders):
         overlay.setdefault("ml", {})["folders"] = without_exports(cluster)
     return overlay
+
+
+def _without_disk_eviction(cluster: Cluster) -> dict[str, Any]:
+    """The kubelet's settings with which it ignores the disk. The other thresholds are named, or they would be lost."""
+    thresholds = cluster.kubelet.config.get("evictionHard")
+    others = thresholds if isinstance(thresholds, dict) else {}
+    return {"imageGCHighThresholdPercent": 100, "evictionHard": {**others, **_NO_DISK_THRESHOLDS}}
 
 
 def _buildable_versions(cluster: Cluster) -> dict[str, str]:

@@ -10,8 +10,8 @@ from mlops_infra.mirror.debian import CODENAMES
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import addon_images, components, is_pinned, supported_addons
-from mlops_infra.model.releases.data import etcd_image, parse_version
-from mlops_infra.model.sections.versions import following
+from mlops_infra.model.releases.data import etcd_image, parse_version, releases
+from mlops_infra.model.sections.versions import following, tested_with
 from mlops_infra.phases.addon.capabilities import addon_packages
 from mlops_infra.phases.addon.declaration import Addon
 from mlops_infra.phases.addon.registry import addons
@@ -41,13 +41,14 @@ PLATFORM_PACKAGES = (
 platform must not remove those of another."""
 
 
-_OfAddons: Any = make_dataclass("_OfAddons", [(k, str, one.default) for k, one in components().items()], frozen=True)
+_OF_REFERENCE = [(name, str, releases().earlier_defaults.get(name, one.default)) for name, one in components().items()]
+_OfAddons: Any = make_dataclass("_OfAddons", _OF_REFERENCE, frozen=True)
 
 
 @dataclass(frozen=True)
 class Versions(_OfAddons):  # type: ignore[misc]
-    """Versions of all components. The defaults are the same as in cluster.yaml; etcd, CoreDNS and pause are those in
-    the output of `kubeadm config images list`."""
+    """Versions of all components. The defaults are those of the reference platform; etcd, CoreDNS and pause are those
+    in the output of `kubeadm config images list`."""
 
     kubernetes: str = "1.31.4"
     containerd: str = "1.7.27"
@@ -116,6 +117,13 @@ class MirrorPlan:
         parts = [part for addon in addons() for part in addon.parts(migrating)]
         return cls(versions).with_components("examples", *parts, *("helm" for one in cluster.addons if one.chart))
 
+    @classmethod
+    def of_defaults(cls) -> MirrorPlan:
+        """The plan for a new platform whose cluster.yaml is not written yet."""
+        kubernetes = releases().newest_platform
+        versions = replace(Versions(), kubernetes=kubernetes, **tested_with(kubernetes))
+        return cls(versions).with_components("traefik", "victorialogs")
+
     def with_components(self, *names: str) -> MirrorPlan:
         return MirrorPlan(self.versions, self.components | frozenset(names), self.codenames)
 
@@ -136,7 +144,7 @@ class MirrorPlan:
         changed = {
             name: new
             for name, new in supported_addons(kubernetes).items()
-            if not is_pinned(name, getattr(self.versions, name), kubernetes)
+            if not is_pinned(name, getattr(self.versions, name))
         }
         return replace(self, versions=replace(self.versions, **changed))
 

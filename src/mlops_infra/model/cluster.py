@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from pathlib import PurePosixPath
 
+from pydantic import model_validator
+
+from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.sections.access import Access
 from mlops_infra.model.sections.addons import UserAddon
 from mlops_infra.model.sections.backup import BackupSettings
@@ -47,7 +50,7 @@ class Security(Section):
     audit: bool = False
     """True: each API server logs who changed what, without contents, in /var/log/kubernetes/audit; the log store
     collects it."""
-    encrypt_secrets: bool = False
+    encrypt_secrets: bool = True
     """True: Secrets are encrypted in etcd, with a key that is only on the masters and in backups. It cannot be switched
     off again. Without effect while hosts are `adopted`, or `kubeadm.api_server_args` names another configuration."""
     firewall: bool = False
@@ -93,6 +96,13 @@ class Cluster(Section):
     access: Access = Access()
     backup: BackupSettings = BackupSettings()
     timeouts: Timeouts = Timeouts()
+
+    @model_validator(mode="after")
+    def _with_kubelet_defaults(self) -> Cluster:
+        # Kubelets before 1.32 lack `singleProcessOOMKill`.
+        has_setting = (parse_version(self.versions.kubernetes) or ()) >= (1, 32)
+        kubelet = self.kubelet.with_defaults(kills_single_processes=self.workbench.enabled and has_setting)
+        return self.model_copy(update={"kubelet": kubelet})
 
     @property
     def endpoint_name(self) -> str:
@@ -149,8 +159,7 @@ class Cluster(Section):
     @property
     def has_monitoring_login(self) -> bool:
         """Whether Prometheus and Alertmanager ask for a login."""
-        chosen = self.monitoring.login.enabled
-        return self.monitoring.enabled and (self.ingress.domain is not None if chosen is None else chosen)
+        return self.monitoring.enabled and self.monitoring.login.enabled is not False
 
     @property
     def has_monitoring_standby(self) -> bool:

@@ -1,6 +1,7 @@
 """What a running platform gets for a key that cluster.yaml omits, where that key's default has changed.
 
-The defaults themselves are in the sections. Values in these tables are written as in cluster.yaml.
+The defaults themselves are in the sections. Every version stays as it runs too.
+Values in these tables are written as in cluster.yaml.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ class Arriving:
     """The value that declines it."""
     applies: Callable[[Cluster], bool] = _always
     """Whether it changes anything on this platform."""
+    was_on: Callable[[Cluster], bool] = lambda _: False
+    """Whether release 0.5 and earlier ones gave it to this platform without the key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +43,11 @@ class Kept:
     """What release 0.5 and earlier ones had without the key, or a function of the applied cluster that returns it."""
     applies: Callable[[Cluster], bool] = _always
     """Whether the platform has the part that the key is for. A part that is added later gets the default."""
+
+    @property
+    def is_of_every_cluster(self) -> bool:
+        """Whether a cluster that somebody else built has this part too."""
+        return self.applies is _always and not callable(self.earlier)
 
 
 ARRIVING: tuple[Arriving, ...] = (
@@ -61,12 +69,13 @@ ARRIVING: tuple[Arriving, ...] = (
         "monitoring.login.enabled",
         "Prometheus and Alertmanager ask for a login",
         applies=lambda cluster: cluster.has_monitoring,
+        was_on=lambda cluster: cluster.ingress.domain is not None,
     ),
     Arriving(
         "monitoring.grafana.volume",
         "Grafana keeps its dashboards and users on a volume",
         declined_by=None,
-        applies=lambda cluster: cluster.has_monitoring,
+        applies=lambda cluster: cluster.has_monitoring and bool(cluster.storage.claimed),
     ),
     Arriving(
         "ml.shared_images",
@@ -75,6 +84,11 @@ ARRIVING: tuple[Arriving, ...] = (
         applies=lambda cluster: cluster.ml.registry and bool(cluster.teams),
     ),
     Arriving("backup.schedule.enabled", "the masters back up etcd every night"),
+    Arriving(
+        "backup.volumes.enabled",
+        "volumes are backed up to the destinations of `backup.copies`, whose keys the nodes get",
+        applies=lambda cluster: cluster.backup.saves_volumes and cluster.storage.is_ours,
+    ),
 )
 
 KEPT: tuple[Kept, ...] = (
@@ -91,6 +105,10 @@ KEPT: tuple[Kept, ...] = (
         lambda cluster: cluster.ml.has_object_store,
     ),
     Kept("ml.team_reserve", 0, lambda cluster: cluster.ml.has_object_store and len(cluster.teams) > 1),
+    Kept("kubelet.config.systemReserved", None),
+    Kept("kubelet.config.kubeReserved", None),
+    Kept("kubelet.config.evictionHard", None),
+    Kept("kubelet.config.singleProcessOOMKill", None, lambda cluster: cluster.workbench.enabled),
     Kept("ml.idle_gpus", None, lambda cluster: cluster.ml.queue),
     Kept("ml.fair_between_people", earlier=False, applies=lambda cluster: cluster.ml.queue),
     Kept("ml.quotas_count_artifacts", earlier=False, applies=lambda cluster: cluster.ml.has_stores),

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +21,10 @@ from mlops_infra.model.loading.masking import without_secrets
 from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
 from mlops_infra.model.loading.suggest import section_at, suggest_key
 from mlops_infra.model.loading.tree import Keys, Location, Tree, parse_tree, read_tree, spell
+from mlops_infra.model.omitted import Values, adopted_values, earlier_defaults, filled, kept_values, mark_omitted
 from mlops_infra.model.sections.values import Reading
 
-__all__ = ["ConfigCheck", "Loaded", "load_cluster", "load_text"]
+__all__ = ["ConfigCheck", "Loaded", "load_cluster", "load_text", "read_as_released"]
 
 ConfigCheck = Callable[[Cluster], Iterable[ConfigFinding]]
 
@@ -46,6 +49,8 @@ class Loaded:
     overlay: Path | None = None
     tree: Tree | None = field(default=None, repr=False, compare=False)
     harmful: tuple[Problem, ...] = ()
+    running: Values = field(default_factory=dict, repr=False)
+    """The values of the running platform with which it was read. They are empty for a new one."""
 
     def mark(self, *keys: str | int) -> Mark:
         """The position of a value in its file, e.g. `mark("hosts", "masters", 0)`, for later messages."""
@@ -64,54 +69,123 @@ def load_cluster(
     today: date | None = None,
     extra_check: ConfigCheck | None = None,
     strict: bool = True,
+    running: Values | None = None,
 ) -> Loaded:
     """Reads the file, merges the overlay into it, and validates the result.
 
     The overlay merges mappings recursively, replaces lists, and cannot change hosts. `today` is compared with the end
     of life of versions. `extra_check` is an additional check by a higher layer. Raises ConfigProblems with all errors;
-    unless `strict`, not if all of them are `Loaded.harmful`.
+    unless `strict`, not if all of them are `Loaded.harmful`. `running` are the values of a running platform, which it
+    keeps where the file omits their keys.
     """
     tree = _document(read_tree(path))
     if overlay is not None:
         tree = merge_trees(tree, _document(read_tree(overlay)))
-    return _loaded(tree, overlay, today, extra_check, strict=strict)
+    return _loaded(tree, overlay, today, extra_check, running or {}, strict=strict)
 
 
 def load_text(
-    text: str, path: Path, *, today: date | None = None, extra_check: ConfigCheck | None = None, strict: bool = True
+    text: str,
+    path: Path,
+    *,
+    today: date | None = None,
+    extra_check: ConfigCheck | None = None,
+    strict: bool = True,
+    running: Values | None = None,
 ) -> Loaded:
     """Like `load_cluster`, for text that is not yet written to `path`."""
-    return _loaded(_document(parse_tree(text, path)), None, today, extra_check, strict=strict)
+    return _loaded(_document(parse_tree(text, path)), None, today, extra_check, running or {}, strict=strict)
+
+
+def read_as_released(tree: Tree) -> tuple[Cluster, dict[str, Any]]:
+    """Returns the platform that release 0.5 made of a file, and the file without defaults. It runs no checks.
+
+    Raises ConfigError or ValidationError.
+    """
+    document = _without_extensions(_document(tree).data, ())
+    data = filled(document, earlier_defaults(document))
+    return Cluster.model_validate(data, context=_reading(tree, as_released=True)), document
+
+
+@dataclass(frozen=True, slots=True)
+class _Checked:
+    """A file with values for the keys that it omits, and its problems."""
+
+    cluster: Cluster | None
+    errors: list[Problem]
+    harmful: list[Problem]
+    warnings: list[Problem]
+
+    @property
+    def wrong_keys(self) -> set[str]:
+        return {problem.path for problem in (*self.errors, *self.harmful)}
 
 
 def _loaded(
-    tree: Tree, overlay: Path | None, today: date | None, extra_check: ConfigCheck | None, *, strict: bool
+    tree: Tree,
+    overlay: Path | None,
+    today: date | None,
+    extra_check: ConfigCheck | None,
+    running: Values,
+    *,
+    strict: bool,
 ) -> Loaded:
     tree.data = _without_extensions(tree.data, ())
-    errors = [*tree.problems, *(_placed(finding, tree) for finding in check_limits(tree.data))]
-    if len(errors) > len(tree.problems):
-        raise ConfigProblems(_presented(errors, tree), path=tree.path)
+    if too_large := [_placed(finding, tree) for finding in check_limits(tree.data)]:
+        raise ConfigProblems(_presented([*tree.problems, *too_large], tree), path=tree.path)
+    check_with = partial(_checked, tree, today or date.today(), extra_check)
+    found = _with_fitting_defaults(tree, check_with, kept_values(tree.data, running))
+    if not running and found.cluster is not None and found.cluster.is_adopted:
+        running = adopted_values()
+        found = _with_fitting_defaults(tree, check_with, kept_values(tree.data, running))
+    warnings = _presented(found.warnings, tree)
+    if found.errors or found.cluster is None or (strict and found.harmful):
+        raise ConfigProblems(_presented(found.errors + found.harmful, tree), warnings=warnings, path=tree.path)
+    harmful = _presented(found.harmful, tree)
+    return Loaded(found.cluster, tree.data, tree.path, tuple(warnings), overlay, tree, tuple(harmful), running)
+
+
+def _with_fitting_defaults(tree: Tree, check_with: Callable[[Values], _Checked], kept: Values) -> _Checked:
+    """Checks the file. A default that would make a valid file invalid gives way to the earlier one, with a warning."""
+    found = check_with(kept)
+    if not found.wrong_keys:
+        return found
+    earlier = {key: value for key, value in earlier_defaults(tree.data).items() if key not in kept}
+    best = check_with({**earlier, **kept})
+    if not best.wrong_keys < found.wrong_keys:
+        return found
+    for key in [*earlier]:
+        fewer = {other: value for other, value in earlier.items() if other != key}
+        tried = check_with({**fewer, **kept})
+        if tried.wrong_keys <= best.wrong_keys:
+            earlier = fewer
+            best = tried
+    conflict = next(one for one in (*found.errors, *found.harmful) if one.path not in best.wrong_keys)
+    for key, value in earlier.items():
+        message = f"`{key}` is {json.dumps(value)}, because its default does not fit this file: {conflict.message}"
+        best.warnings.append(replace(conflict, message=message, hint=f"set `{key}`, or change `{conflict.path}`"))
+    return best
+
+
+def _checked(tree: Tree, today: date, extra_check: ConfigCheck | None, values: Values) -> _Checked:
+    whole = replace(tree, data=filled(tree.data, values))
+    errors = [*tree.problems]
     harmful: list[Problem] = []
     warnings: list[Problem] = []
-    cluster, reported = _validate(tree, harmful)
+    cluster, reported = _validate(whole, harmful)
     if reported:
         try:
-            cluster = Cluster.model_validate(tree.data, context=_reading(tree, as_released=True))
+            cluster = Cluster.model_validate(whole.data, context=_reading(tree, as_released=True))
         except ValidationError:
             errors, harmful = errors + harmful, []
     if cluster is not None:
-        findings = [
-            *check(cluster, tree.data, today=today or date.today()),
-            *(extra_check(cluster) if extra_check else ()),
-        ]
+        mark_omitted(cluster, values)
+        findings = [*check(cluster, tree.data, today=today), *(extra_check(cluster) if extra_check else ())]
         unread = {problem.path for problem in tree.problems}
         for finding in findings:
             if not is_within(finding.keys, reported) and (finding.warning or spell(finding.keys) not in unread):
                 (warnings if finding.warning else harmful if finding.later else errors).append(_placed(finding, tree))
-    if errors or cluster is None or (strict and harmful):
-        raise ConfigProblems(_presented(errors + harmful, tree), warnings=_presented(warnings, tree), path=tree.path)
-    warned, refused = (tuple(_presented(found, tree)) for found in (warnings, harmful))
-    return Loaded(cluster, tree.data, tree.path, warned, overlay, tree, refused)
+    return _Checked(cluster, errors, harmful, warnings)
 
 
 def _presented(problems: Iterable[Problem], tree: Tree) -> list[Problem]:

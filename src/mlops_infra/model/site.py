@@ -51,6 +51,11 @@ class Site:
         return self.directory / "applied.json"
 
     @property
+    def values(self) -> Path:
+        """The values that the platform runs with, as this workstation saw them last."""
+        return self.directory / "values.json"
+
+    @property
     def object_store(self) -> Path:
         """The name of the object store of the ML services, as the last `up` saw it."""
         return self.directory / "object-store"

@@ -49,6 +49,7 @@ MASTER_PATHS = (
     "/etc/crictl.yaml",
     "/etc/keepalived",
     "/etc/haproxy",
+    "/var/lib/mlops-infra/applied-values.json",
     "/var/lib/mlops-infra/cluster.yaml",
     "/var/lib/mlops-infra/secrets.json",
     "/var/lib/mlops-infra/recipient",

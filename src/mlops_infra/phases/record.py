@@ -5,18 +5,21 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
-from mlops_infra.core import Change, Facts, Phase, Probe, PutFile, Sha256, Shell, Step, StepId
+from mlops_infra.core import Change, Facts, Phase, Probe, PutFile, Secret, Sha256, Shell, Step, StepId
 from mlops_infra.engine.lock import LOCK_DIRECTORY
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import File
 
-__all__ = ["CONFIG_COPY", "DIRECTORY", "FORMAT", "GUARD_NAMESPACE", "NAME", "record_phase"]
+__all__ = ["CONFIG_COPY", "DIRECTORY", "FORMAT", "GUARD_NAMESPACE", "NAME", "VALUES_COPY", "record_phase"]
 
 NAME = "record"
 DIRECTORY = "/var/lib/mlops-infra"
 CONFIG_COPY = f"{DIRECTORY}/cluster.yaml"
+VALUES_COPY = f"{DIRECTORY}/applied-values.json"
+"""The values of the keys whose defaults can change. The files are written in the order of their names, so a master that
+has cluster.yaml without this one got it from a release before 0.6."""
 FORMAT = 4
 """The format of all that this release writes to a platform. Raise it when the `up` of the last release would undo
 something, because a tool refuses to change a platform with a higher one. Releases before 0.4 noted none."""
@@ -53,13 +56,17 @@ class _Copy(File):
 
 def record_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """Configuration and secrets, mode 0600 on each master: every workstation takes them from there."""
-    files = tuple(
-        _Copy(f"{DIRECTORY}/{name}", text.reveal(), mode=0o600, sensitive=True, recipient=context.backup.own)
-        for name, text in sorted(context.copies.items())
-    )
+    files = tuple(_file(f"{DIRECTORY}/{name}", text, context) for name, text in sorted(context.copies.items()))
     steps = tuple(
         Step(NAME, host.name, files, needs=frozenset({StepId("control-plane", host.name)}))
         for host in cluster.hosts.masters
         if files
     )
     return Phase(NAME, "Copy of the configuration", steps)
+
+
+def _file(path: str, text: Secret, context: PhaseContext) -> File:
+    if path == VALUES_COPY:
+        # It adds no line to applied.log, because cluster.yaml is still the earlier one.
+        return File(path, text.reveal(), mode=0o600)
+    return _Copy(path, text.reveal(), mode=0o600, sensitive=True, recipient=context.backup.own)

@@ -3,57 +3,27 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
-from typing import Any
 
-from mlops_infra.core import Absent, ApiObject, Change, Facts, Probe, Resource
+from mlops_infra.core import ApiObject, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.resources import ApiObjects
 
-__all__ = ["POLICY", "is_from_before", "user_pods_policy"]
+__all__ = ["POLICY", "user_pods_policy"]
 
 _GROUP = "admissionregistration.k8s.io/v1"
 POLICY = ApiObject(_GROUP, "ValidatingAdmissionPolicy", "mlops-infra-user-pods")
-_ROLE = ApiObject("rbac.authorization.k8s.io/v1", "ClusterRole", "mlops-infra:viewer")
 _SPEC = "!has(object.spec) ? {} : has(object.spec.template) ? object.spec.template.spec : object.spec"
 """The spec of a pod, or of a workload's pods. A Binding has none."""
 _RULES = {"": ["pods", "pods/binding"], "apps": ["deployments", "daemonsets", "statefulsets"], "batch": ["jobs"]}
 
 
 def user_pods_policy(cluster: Cluster) -> Resource:
-    """The resource for the policy. It has to come before the roles, by which a running platform is known."""
+    """The resource for the policy."""
     setting = cluster.access.confine_pods
     is_wanted = (not cluster.is_adopted if setting is None else setting) and bool(cluster.user_namespaces)
-    objects = ApiObjects("policy for users' pods", _objects(cluster) if is_wanted else (), inventory="user-pods")
-    return _UnlessRunning(objects) if setting is None else objects
-
-
-def is_from_before(api: Facts) -> bool:
-    """Whether the platform has had users without the policy."""
-    return api.value(_ROLE) is not None and isinstance(api.answer(POLICY), Absent)
-
-
-@dataclass(frozen=True, slots=True)
-class _UnlessRunning:
-    """Objects that a platform from before the policy does not get."""
-
-    objects: ApiObjects
-
-    @property
-    def id(self) -> str:
-        return self.objects.id
-
-    @property
-    def title(self) -> str:
-        return self.objects.title
-
-    def probes(self) -> frozenset[Probe[Any]]:
-        return self.objects.probes() | {POLICY, _ROLE}
-
-    def diff(self, facts: Facts) -> Change | None:
-        return None if is_from_before(facts) else self.objects.diff(facts)
+    return ApiObjects("policy for users' pods", _objects(cluster) if is_wanted else (), inventory="user-pods")
 
 
 def _objects(cluster: Cluster) -> tuple[Manifest, ...]:

@@ -18,13 +18,13 @@ from mlops_infra.core import Facts, Secret, Shell
 from mlops_infra.mirror import Homes, default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import MirrorError
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.user_addons.helm import LABEL
 from mlops_infra.phases.user_addons.phase import with_user_addons
 from mlops_infra.phases.user_addons.removal import Removed
 from mlops_infra.render.catalogue import HELM_FROM_CONDA, helm_builds
+from reference_platform import reference_cluster
 
 CHARTS, PASSWORD = Path(__file__).parents[2] / "lab/charts", "S3cr&t/word"
 SHOP = {"name": "shop", "chart": str(CHARTS / "shop"), "secrets": {"auth.password": PASSWORD}}
@@ -49,7 +49,7 @@ def test_a_mirror_of_an_earlier_release_still_has_a_helm_for_us(system):
 
 def cluster_with(*addons):
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}]}
-    return Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "addons": addons})
+    return reference_cluster({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "addons": addons})
 
 
 def resources(tmp_path, helm, *addons):

@@ -14,8 +14,8 @@ from mlops_infra.addons.gpu.driver import DRIVER, PLUGIN_SETTINGS, TOOLKIT
 from mlops_infra.addons.gpu.report import REPORT, driver_findings, probes_of
 from mlops_infra.core import ABSENT, CommandFact, Facts, Package, PackageFact, Stat, StatFact
 from mlops_infra.model.checks.gpu import check_gpus
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.patch import boot_probe
+from reference_platform import reference_cluster
 
 OLD, NEW = "6.8.0-50-generic", "6.8.0-51-generic"
 
@@ -91,7 +91,7 @@ def test_the_driver_is_neither_the_toolkit_nor_the_modules_of_one_kernel():
 
 def cluster_with(gpu="nvidia", **versions):
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1", "gpu": gpu}]}
-    return Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "versions": versions})
+    return reference_cluster({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "versions": versions})
 
 
 def findings(report, more=(), **settings):

@@ -33,7 +33,6 @@ from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.versions import Versions
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
 from mlops_infra.pod.common.reserves import Reserves
@@ -42,6 +41,7 @@ from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots.generations import list_name
 from mlops_infra.pod.snapshots.snapshot import Snapshot, packs_name
 from mlops_infra.render import render
+from reference_platform import reference_cluster
 
 pytestmark = pytest.mark.tools
 
@@ -868,7 +868,7 @@ def test_preflight_logs_in_to_a_site_s_own_store(store, changes, said):
     s3 |= {"secret_key": key["secret"], **changes}
     site = {"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "ml": {"registry": True, "s3": s3}}
     secrets = {"ml-access-key": Secret(s3["access_key"]), "ml-secret-key": Secret(s3["secret_key"])}
-    stores = Stores(Cluster.model_validate(site), PhaseContext(Secret("s"), bytes, bytes, secrets=secrets))
+    stores = Stores(reference_cluster(site), PhaseContext(Secret("s"), bytes, bytes, secrets=secrets))
     found = list(login_findings(stores, "m", lambda *to: socket.create_connection(to)))
     severity = "warn" if s3["bucket"] == "images" else "refuse"
     assert [(one.severity, said in one.brief) for one in found] == [(severity, True)] * bool(said)

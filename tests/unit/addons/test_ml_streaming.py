@@ -9,7 +9,7 @@ from mlops_infra.addons.ml.checks import _database
 from mlops_infra.addons.ml.database import CLUSTER
 from mlops_infra.addons.ml.streaming import STREAMING, STREAMING_SCRIPT, parse_streaming
 from mlops_infra.core import CommandFact, Facts, Unknown
-from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 NODES = "postgres-1=w1 postgres-2=w2 postgres-3=w3 "
 KUBECTL = """kubectl() {
@@ -72,7 +72,7 @@ def test_doctor_does_not_trust_ready_pods(said, brief):
         "masters": [{"name": "m1", "address": "10.0.1.1"}],
         "workers": [{"name": f"w{n}", "address": f"10.0.2.{n}"} for n in (1, 2, 3)],
     }
-    cluster = Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, "ml": {"tracking": True}})
+    cluster = reference_cluster({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, "ml": {"tracking": True}})
     facts = Facts({CLUSTER: {"status": {"readyInstances": 3}}, STREAMING: CommandFact(0, ask(said))})
     fault = _database(cluster, facts)
     assert (fault and fault.brief) == brief

@@ -7,8 +7,8 @@ import pytest
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.site_stores import login_findings
 from mlops_infra.core import Secret
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
+from reference_platform import reference_cluster
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ from mlops_infra.phases.context import PhaseContext
 def test_only_a_wrong_login_or_bucket_is_refused(status, code, severity):
     s3 = {"endpoint": "http://s3.test", "bucket": "all", "prefix": "team/", "access_key": "a", "secret_key": "b"}
     site = {"name": "a", "ssh": {"user": "u"}, "hosts": {"masters": [{"name": "m", "address": "10.0.0.1"}]}}
-    cluster = Cluster.model_validate(site | {"ml": {"registry": True, "s3": s3}})
+    cluster = reference_cluster(site | {"ml": {"registry": True, "s3": s3}})
     secrets = dict.fromkeys(("ml-access-key", "ml-secret-key"), Secret("key"))
     stores = Stores(cluster, PhaseContext(Secret("s"), bytes, bytes, secrets=secrets))
     client, server = socket.socketpair()

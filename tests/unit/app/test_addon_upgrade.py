@@ -11,6 +11,7 @@ from mlops_infra.app.upgrade.apply import Upgrade
 from mlops_infra.core import Facts
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
 from mlops_infra.phases.running_versions import WORKLOADS
+from reference_platform import runs_as_reference
 
 CONFIG = "name: c\nssh: {user: ops}\nhosts: {masters: [{name: m1, address: 10.0.0.11}]}\n"
 OLD = {"grafana": "11.2.0", "prometheus": "2.53.3", "metrics_server": "0.7.2"}
@@ -29,6 +30,7 @@ def api(kubernetes="1.31.4", **running):
 @pytest.fixture
 def config(tmp_path):
     (tmp_path / "cluster.yaml").write_text(CONFIG)
+    runs_as_reference(tmp_path / "cluster.yaml")
     return tmp_path / "cluster.yaml"
 
 
@@ -122,7 +124,7 @@ def test_the_step_names_what_has_to_happen_first(config):
     config.write_text(ML + "versions: {kubernetes: 1.31.4, distribution: 3.1.4}\n")
     found = harm_warnings(config)
     assert "1.31.0 needs Kubernetes 1.33: run `mlops-infra upgrade apply --to 1.33`, then" in found["cloudnative_pg"]
-    assert 'set `versions.distribution: "3.1.5"`, and on a running platform then run' in found["distribution"]
+    assert "run `mlops-infra upgrade apply distribution`, and for a new one remove" in found["distribution"]
 
 
 def test_a_single_instance_of_the_database_is_not_warned_of_failovers(config):

@@ -12,6 +12,7 @@ from mlops_infra.core import API, Change, Facts, Kind, Plan, PlannedStep, StepId
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.metallb import ADDRESS_POOL
+from reference_platform import reference_cluster
 
 CHANGE = Change("api:MetalLB's pools", "MetalLB's pools in the API", Kind.UPDATE, "differs", ())
 PLAN = Plan("site", (PlannedStep(StepId("metallb", API), (CHANGE,)),))
@@ -22,7 +23,7 @@ def cluster_with(**metallb: Any) -> Cluster:
         "masters": [{"name": "m-1", "address": "10.0.0.11"}],
         "workers": [{"name": "w-1", "address": "10.0.0.21"}],
     }
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, "metallb": metallb})
+    return reference_cluster({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, "metallb": metallb})
 
 
 def service(name: str, address: str, requests: str = "", by: str = ADDRESS_POOL) -> dict[str, Any]:

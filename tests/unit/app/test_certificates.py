@@ -13,14 +13,14 @@ from mlops_infra.app.certificates import WORKSTATION, Certificate, CertificateSt
 from mlops_infra.core import CommandFact, Facts, HostProblem, OperationState
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import ExitCode
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.kubeadm.renewal import restart_phases, restart_probes
 from mlops_infra.ui.certificates import state_shape, state_text
 from mlops_infra.ui.console import Style
+from reference_platform import reference_cluster
 
 NOW = datetime(2026, 12, 1, 12, tzinfo=UTC)
 API = "/etc/kubernetes/pki/apiserver.crt"
-CLUSTER = Cluster.model_validate(
+CLUSTER = reference_cluster(
     {
         "name": "c",
         "ssh": {"user": "u"},

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from mlops_infra.app.init.answers import Answers, NewHost, parse_host
 from mlops_infra.app.init.new_config import compose, write_cluster_file
 from mlops_infra.errors import ConfigError, UsageError
+from mlops_infra.model.edit import changed_text
 from mlops_infra.model.load import load_cluster, load_text
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.releases.data import releases
@@ -114,14 +115,14 @@ def test_masters_without_workers_run_the_applications(count: int) -> None:
 def test_ml_data_is_warned_about_until_it_has_a_scheduled_backup(has_destination: bool, has_schedule: bool) -> None:
     text = compose(answers(ml="ml.example.org"))
     if has_destination:
-        text = text.replace("# copies:", "copies:").replace("# volumes:", "volumes:")
+        text = text.replace("# backup:", "backup:").replace("#   copies:", "  copies:")
     if not has_schedule:
-        text = text.replace("schedule: {enabled: true}", "schedule: {enabled: false}")
+        text = changed_text(text, Path("cluster.yaml"), ("backup", "schedule", "enabled"), value=False)
     loaded = load_text(text, Path("cluster.yaml"))
     assert loaded.cluster.backup.schedule.enabled == has_schedule
     hints = [warning.hint for warning in loaded.warnings if "in no backup" in warning.message]
     if not has_destination:
-        assert hints == ["set `backup.volumes.enabled`, and add a destination to `backup.copies`"]
+        assert hints == ["add a destination to `backup.copies`"]
     elif not has_schedule:
         assert hints == ["set `backup.schedule.enabled: true`, then run `mlops-infra up`"]
     else:
@@ -145,7 +146,17 @@ def test_the_comments_about_other_parts_are_valid_settings():
     text = compose(answers(workers=[NewHost("w1", "10.0.0.21")])).replace(
         "address: ADDRESS, gpu", "address: 10.0.0.9, gpu"
     )
-    for start in ("ml:", "kubelet:", "  config:", "domain:", "addons:", "receivers:", "copies:", "- {name: gpu"):
+    for start in (
+        "ml:",
+        "ingress:",
+        "  domain:",
+        "addons:",
+        "monitoring:",
+        "  receivers:",
+        "backup:",
+        "  copies:",
+        "- {name: gpu",
+    ):
         text = text.replace(f"# {start}", start)
     cluster = load_text(text, Path("c.yaml")).cluster
     assert cluster.ml.queue and cluster.addons and cluster.monitoring.receivers and cluster.backup.copies

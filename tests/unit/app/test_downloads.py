@@ -25,6 +25,7 @@ from mlops_infra.resources.api_objects import probe_of
 from mlops_infra.testing.transport import FakeTransport
 from mlops_infra.transport import Reply
 from openpgp_writer import Signer
+from reference_platform import runs_as_reference
 
 CONFIG = """\
 name: c
@@ -35,6 +36,7 @@ hosts:
 network: {cni: none}
 metallb: {enabled: false}
 ingress: {controller: none}
+backup: {schedule: {enabled: false}}
 timeouts:
   scale: 2
 mirrors:
@@ -107,6 +109,7 @@ class World:
 def world(tmp_path, monkeypatch):
     (tmp_path / "key.asc").write_bytes(KEY)
     (tmp_path / "cluster.yaml").write_text(CONFIG)
+    runs_as_reference(tmp_path / "cluster.yaml")
     made = World(tmp_path / "cluster.yaml")
     monkeypatch.setattr(module, "Engine", made.engine)
     monkeypatch.setattr("mlops_infra.app.preflight_report.judge", lambda *_, **__: ())

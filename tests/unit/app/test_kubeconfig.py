@@ -19,8 +19,8 @@ from mlops_infra.app.site.kubeconfig import ADMIN_CONF, CLUSTER_CA, is_current, 
 from mlops_infra.core import ABSENT, Facts
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import InfraError
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.render import parse_documents
+from reference_platform import reference_cluster
 
 CA = b"-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
 SERVER = "https://10.0.0.20:6443"
@@ -91,7 +91,7 @@ def test_a_rebuilt_cluster_replaces_the_file_of_the_one_before(tmp_path: Path) -
     new = TEXT.replace(base64.b64encode(CA).decode(), base64.b64encode(b"new").decode())
     answers = {CLUSTER_CA: hashlib.sha256(b"new").hexdigest(), ADMIN_CONF: new}
     site = SimpleNamespace(kubeconfig=tmp_path / "kubeconfig")
-    cluster = Cluster.model_validate(
+    cluster = reference_cluster(
         {
             "name": "site",
             "ssh": {"user": "o"},

@@ -20,10 +20,10 @@ from mlops_infra.app.logs.from_hosts import (
     source_of,
 )
 from mlops_infra.errors import UsageError
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.testing.transport import FakeHeld, FakeTransport
 from mlops_infra.transport import Reply, Target
 from mlops_infra.transport.errors import Refused
+from reference_platform import reference_cluster
 
 NOW = datetime(2026, 11, 23, 12, 0, tzinfo=UTC)
 ETCD = """==> /var/log/pods/kube-system_etcd-m1_f00/etcd/0.log <==
@@ -132,7 +132,7 @@ def test_only_hosts_with_the_right_role_are_queried() -> None:
         "masters": [{"name": "m1", "address": "10.0.0.1"}],
         "workers": [{"name": "w1", "address": "10.0.0.11"}],
     }
-    cluster = Cluster.model_validate({"name": "c", "ssh": {"user": "u"}, "hosts": hosts})
+    cluster = reference_cluster({"name": "c", "ssh": {"user": "u"}, "hosts": hosts})
     everyone = targets("lb1", "m1", "w1")
     assert list(hosts_of(cluster, source_of("etcd"), everyone)) == ["m1"]
     assert list(hosts_of(cluster, source_of("haproxy"), everyone)) == ["lb1"]

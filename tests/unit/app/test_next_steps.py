@@ -17,6 +17,7 @@ from mlops_infra.model.site import Site
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.next_steps import next_steps_shape, next_steps_text
+from reference_platform import pinned_text
 
 FILE = """\
 name: ml
@@ -48,7 +49,7 @@ def records(monkeypatch):
 @pytest.fixture
 def steps_after(tmp_path, records):
     def steps(text, api, *, has_changed=True):
-        cluster = load_text(text, tmp_path / "cluster.yaml").cluster
+        cluster = load_text(pinned_text(text), tmp_path / "cluster.yaml").cluster
         assert api.keys() <= status_probes(cluster)[API]
         status = status_of(cluster, Observation({}, Facts(api)), Site(tmp_path / "cluster.yaml", lab=False))
         return next_steps(cluster, status, has_changed=has_changed)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from runpy import run_path
 from types import SimpleNamespace
@@ -14,12 +15,15 @@ from mlops_infra.app.guards.objects import deletions, object_findings
 from mlops_infra.app.platform import Request
 from mlops_infra.core import ABSENT, API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.load import load_text
+from mlops_infra.model.omitted import earlier_defaults
 from mlops_infra.phases.addon.objects import namespace
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_inventory import Inventory, Owned
 from mlops_infra.resources.api_ownership import ADOPTED
+from reference_platform import reference_cluster
 from sample_objects import deployment
 
 MASTER = {"name": "m", "address": "10.0.0.1", "taints": [{"key": "node-role.kubernetes.io/control-plane"}]}
@@ -33,7 +37,7 @@ CONTEXT = PhaseContext(
 
 
 def site(**parts: Any) -> Cluster:
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "ops"}, "hosts": HOSTS, **PARTS, **parts})
+    return reference_cluster({"name": "site", "ssh": {"user": "ops"}, "hosts": HOSTS, **PARTS, **parts})
 
 
 def declared(phases: tuple[Phase, ...]) -> list[tuple[Any, ApiObjects]]:
@@ -120,7 +124,9 @@ def test_data_that_a_newer_manifest_lacks_needs_the_option(part: str, line: str)
 
 def test_a_section_that_is_absent_switches_nothing_off() -> None:
     api = installed() | {Inventory("logging", ()).probe: {"data": {"objects": "v1 Namespace /central-logs"}}}
-    assert [found.severity for found in planned(api, site())[1]] == ["refuse"]
+    omitted = json.dumps({"name": "site", "ssh": {"user": "ops"}, "hosts": HOSTS, **PARTS})
+    running = load_text(omitted, Path("cluster.yaml"), running=earlier_defaults({})).cluster
+    assert [found.severity for found in planned(api, running)[1]] == ["refuse"]
     assert planned(api, site(logging={"store": "none"}))[1] == []
 
 

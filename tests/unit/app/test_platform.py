@@ -36,6 +36,7 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.kubeadm import kubeadm_init
 from mlops_infra.phases.preflight.checks import PreflightFinding
+from reference_platform import pinned_text
 
 FILE = Path("cluster.yaml")
 PHASES = (
@@ -141,7 +142,7 @@ def proposed(
     monkeypatch.setattr(module, "phase_context", lambda *_, **__: None)
     monkeypatch.setattr(module, "install_phases", phases)
     config = tmp_path / "cluster.yaml"
-    config.write_text(SITE)
+    config.write_text(pinned_text(SITE))
     transport: Any = SimpleNamespace()
     asked = Request(config, phases=frozenset({"workers"}))
     return Platform(open_site(config, lab=False), asked, transport).plan()

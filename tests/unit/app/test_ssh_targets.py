@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from mlops_infra.app.site.ssh_targets import targets
-from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
-CLUSTER = Cluster.model_validate(
+CLUSTER = reference_cluster(
     {
         "name": "demo",
         "ssh": {"user": "ops", "port": 2222, "identity": "keys/id", "bastion": {"address": "10.0.0.9"}},

@@ -14,6 +14,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.plan import plan_text
 from mlops_infra.ui.report import status_text
+from reference_platform import pinned_text
 
 FILE = """\
 name: site
@@ -27,7 +28,7 @@ hosts:
 
 def opened(tmp_path: Path, more: str = "") -> Platform:
     config = tmp_path / "cluster.yaml"
-    config.write_text(FILE + more)
+    config.write_text(pinned_text(FILE + more))
     transport: Any = SimpleNamespace(close=lambda: None)
     return Platform(open_site(config, lab=False), Request(config), transport)
 

@@ -24,6 +24,7 @@ from mlops_infra.model.site import Site
 from mlops_infra.phases.foreign_work import foreign_work_probe
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.report import status_text
+from reference_platform import reference_cluster
 
 STAT = """# pxname,svname,qcur,status,weight,
 api,FRONTEND,,OPEN,,
@@ -35,7 +36,7 @@ api,BACKEND,0,UP,2,
 
 @pytest.fixture
 def cluster() -> Cluster:
-    return Cluster.model_validate(
+    return reference_cluster(
         {
             "name": "c",
             "ssh": {"user": "u"},

@@ -17,6 +17,7 @@ from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.testing.transport import FakeTransport
 from mlops_infra.transport import Reply
 from mlops_infra.transport.errors import Refused
+from reference_platform import pinned_text
 
 HOSTS = """\
 name: demo
@@ -52,7 +53,7 @@ ANSWER = "".join(json.dumps(row) + "\n" for row in (AUDIT, POD, ETCD, HAPROXY))
 def site(tmp_path: Path, more: str = LOGGING) -> SiteContext:
     (tmp_path / "password").write_text("geheim")
     (tmp_path / "password").chmod(0o600)
-    (tmp_path / "cluster.yaml").write_text(HOSTS + more)
+    (tmp_path / "cluster.yaml").write_text(pinned_text(HOSTS + more))
     return open_site(tmp_path / "cluster.yaml", False)
 
 

@@ -290,7 +290,7 @@ def restore(site, loss=NO_ETCD, person=None, **options):
         sessions = {name: site.connect(target) for name, target in targets_of(platform.context).items()}
         plan = SimpleNamespace(
             bundle="bundle", keys=(), manifest=SimpleNamespace(files={}), token="t", sessions=sessions, loss=loss,
-            needs_preparing=False, has_volumes=True, may_be_to_bare_hosts=False,
+            needs_preparing=False, has_volumes=True, may_be_to_bare_hosts=False, values=platform.context.running,
         )  # fmt: skip
         restoring = run_restore.RestoreCluster("last", StepTimer(lambda _: None), **options)
         return restoring.apply(platform, person or Person(), plan)

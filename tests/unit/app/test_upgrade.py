@@ -26,6 +26,7 @@ from mlops_infra.kube.node import NODES, UPGRADE
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.upgrade import _upgraded_text, state_text, upgrade_plan_text
+from reference_platform import runs_as_reference
 
 CONFIG = without(SITE, "lb-1", "m2", "m3", "w2").replace("  lb:\n", "").replace('4"', '4" # until the holidays')
 PLAIN = Style(False)
@@ -35,6 +36,7 @@ PLAIN = Style(False)
 def config(tmp_path: Path) -> Path:
     path = tmp_path / "cluster.yaml"
     path.write_text(CONFIG)
+    runs_as_reference(path)
     return path
 
 

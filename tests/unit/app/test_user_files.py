@@ -17,6 +17,7 @@ from mlops_infra.core import CommandFact, Facts
 from mlops_infra.model.checks.programs import OUR_JOBS
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.render import parse_documents
+from reference_platform import pinned_text
 
 BASE = """\
 name: x
@@ -41,7 +42,7 @@ class Site:
         self.directory, self.config = directory, directory / "cluster.yaml"
 
     def write(self, settings, files=(), more=""):
-        self.config.write_text(f"{BASE}monitoring: {settings}\n{more}")
+        self.config.write_text(pinned_text(f"{BASE}monitoring: {settings}\n{more}"))
         for name, content in dict(files).items():
             (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
             (self.directory / name).write_bytes((content if isinstance(content, str) else json.dumps(content)).encode())

@@ -63,6 +63,7 @@ from mlops_infra.phases.lifecycle.health import CHECKED, NOTED
 from mlops_infra.render import to_yaml
 from mlops_infra.resources import File, Packages
 from mlops_infra.testing.platform import FakeHost, FakePlatform, FakeWire, ScriptFailed
+from reference_platform import runs_as_reference
 
 CONFIG = """\
 name: site
@@ -257,6 +258,7 @@ class World(FakePlatform):
     def __init__(self, directory, monkeypatch, text=CONFIG):
         self.config = directory / "cluster.yaml"
         self.config.write_text(text)
+        runs_as_reference(self.config)
         self.cluster = open_site(self.config).cluster
         super().__init__()
         self.api, self.machines, self.nodes, self.members, self.haproxy = Api(self), {}, {}, [], {}

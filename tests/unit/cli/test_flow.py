@@ -23,7 +23,6 @@ from mlops_infra.core import Change, HostProblem, Kind, Outcome, Plan, PlannedSt
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host import phase as hosts
 from mlops_infra.phases.host import runtime
 from mlops_infra.phases.kubeadm import certificates, control_plane, workers
@@ -31,6 +30,7 @@ from mlops_infra.phases.lb import phase as lb
 from mlops_infra.phases.preflight.checks import PreflightFinding
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.report import results_text
+from reference_platform import reference_cluster
 
 STATUS = Status("c", "api.c.internal:6443", "10.0.0.20", {"kubernetes": "1.31.4"}, (), (), ())
 STEP = StepId("hosts", "m1")
@@ -49,7 +49,7 @@ class FakePlatform:
         self.asked: list[Request] = []
         self.agreed: list[Plan | None] = []
         self.context = None
-        self.cluster = Cluster.model_validate(ONE_MASTER)
+        self.cluster = reference_cluster(ONE_MASTER)
         self.smoke: SmokeResult | InfraError = SmokeResult("ns", (SmokeCheck("dns", "DNS", Result.OK),), 1.0)
         self.smoked = 0
 

@@ -45,6 +45,7 @@ from mlops_infra.doctor.view import KnownBackup, Local, View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import ETCD_DATA
+from reference_platform import reference_cluster
 
 NOW = datetime(2026, 11, 23, 12, 0, tzinfo=UTC)
 RUNNING = UnitFact("loaded", "active", "running", "enabled", needs_reload=False)
@@ -59,7 +60,7 @@ APISERVER = "/etc/kubernetes/pki/apiserver.crt"
 
 
 def cluster_of(**more: Any) -> Cluster:
-    return Cluster.model_validate(
+    return reference_cluster(
         {
             "name": "c",
             "ssh": {"user": "u"},

@@ -16,6 +16,7 @@ from mlops_infra.lab.twin import make_twin
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
 from mlops_infra.phases.addon.registry import addons
+from reference_platform import reference_cluster
 
 ROOT = Path(__file__).parents[3]
 ONE_SERVER = "examples/train-and-serve/cluster.yaml"
@@ -139,7 +140,7 @@ def test_the_demo_of_one_server_builds_only_what_its_file_enables():
 
 def test_no_host_of_a_lab_mounts_the_export_of_a_folder(config: Path) -> None:
     config.write_text(FILE + "ml: {folders: [{name: sets, nfs: 'nas:/sets', hosts: [w1]}]}\n")
-    cluster = Cluster.model_validate(YAML(typ="safe").load(config))
+    cluster = reference_cluster(YAML(typ="safe").load(config))
     overlay = config.with_name("overlay.yaml")
     _write_overlay(cluster, make_twin(cluster), overlay, {}, "source")
     folders = YAML(typ="safe").load(overlay)["ml"]["folders"]

@@ -11,6 +11,7 @@ from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import namespace_of, veth_of
 from mlops_infra.lab.twin import Twin, make_twin
 from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 
 def cluster(**more: Any) -> Cluster:
@@ -23,7 +24,7 @@ def cluster(**more: Any) -> Cluster:
             "workers": [{"name": "worker-1", "address": "10.7.0.25"}, {"name": "worker-2", "address": "10.7.0.26"}],
         },
     }
-    return Cluster.model_validate({**data, **more})
+    return reference_cluster({**data, **more})
 
 
 def test_every_host_is_in_the_lab_with_its_name_and_address() -> None:

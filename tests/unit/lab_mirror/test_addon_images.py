@@ -25,11 +25,12 @@ from mlops_infra.mirror.oci import Image
 from mlops_infra.mirror.progress import say_through
 from mlops_infra.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 
 def cluster(**parts: Any) -> Cluster:
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}], "workers": [{"name": "w", "address": "10.0.0.2"}]}
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **parts})
+    return reference_cluster({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **parts})
 
 
 ALL = {

@@ -14,6 +14,7 @@ from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.progress import MirrorError, say_through
 from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS, MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 # A module cache of two modules, and a build that lists what it was given.
 GO = """\
@@ -77,7 +78,7 @@ def test_the_mirror_has_traefik_only_if_selected() -> None:
     def cluster(controller: str) -> Cluster:
         hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}], "workers": [{"name": "w", "address": "10.0.0.2"}]}
         parts = {"name": "site", "ssh": {"user": "o"}, "hosts": hosts, "ingress": {"controller": controller}}
-        return Cluster.model_validate(parts)
+        return reference_cluster(parts)
 
     chosen = MirrorPlan.of(cluster("traefik"))
     assert set(chosen.images) - set(MirrorPlan.of(cluster("nginx")).images) == set(INGRESS.images(cluster("traefik")))

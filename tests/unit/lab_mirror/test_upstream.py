@@ -28,9 +28,9 @@ from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.mirror.upstream_apt import IndexedPackage, pick
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.mirror.versions import MirrorPlan
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.render.catalogue import Artifact
 from openpgp_writer import Signer
+from reference_platform import reference_cluster
 
 pytestmark = pytest.mark.tools
 
@@ -466,7 +466,7 @@ def test_the_images_of_add_ons_are_added_and_missing_ones_are_named(site: Upstre
     )
     addon = {"name": "a", "manifests": "pod.json", "images": [f"ghcr.io/team/operand@{digest(index)}"]}
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}]}
-    cluster = Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "addons": [addon]})
+    cluster = reference_cluster({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "addons": [addon]})
     with pytest.raises(MirrorError) as raised:
         mirror_addons(cluster, tmp_path / "cluster.yaml", tmp_path / "mirror", site.homes, lambda _: None)
     assert raised.value.details == "ghcr.io/team/gone:1: ghcr.io has no team/gone:1"

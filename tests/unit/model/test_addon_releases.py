@@ -8,7 +8,7 @@ from mlops_infra.app.init.answers import Answers, NewHost
 from mlops_infra.app.init.new_config import compose
 from mlops_infra.model.checks.versions import check_versions
 from mlops_infra.model.load import load_text
-from mlops_infra.model.releases.addons import components
+from mlops_infra.model.releases.addons import components, supported_addons
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.sections import versions
 
@@ -28,8 +28,8 @@ def test_every_default_has_evidence():
             assert version in EVIDENCE[name], f"{name} {version}"
 
 
-def test_what_only_new_files_get_was_seen():
-    new = {name: addon.supported for name, addon in components().items() if addon.supported}
+def test_a_default_that_has_moved_was_seen():
+    new = supported_addons(releases().newest_platform)
     new |= {"kubernetes": releases().newest_platform}
     new |= {"containerd": versions.tested_with(releases().newest_platform)["containerd"]}
     for name, version in new.items():
@@ -49,6 +49,6 @@ def test_a_new_file_for_an_old_kubernetes_gets_what_runs_with_it(tmp_path):
     assert (found.metrics_server, found.grafana) == ("0.7.2", "12.4.15")
 
 
-def test_a_file_that_names_only_kubernetes_keeps_its_add_ons():
+def test_a_file_that_names_only_kubernetes_gets_current_add_ons():
     found = versions.Versions(kubernetes="1.37.3")
-    assert (found.grafana, found.prometheus, found.local_path) == ("11.2.0", "2.53.3", "0.0.30")
+    assert (found.grafana, found.prometheus, found.local_path) == ("12.4.15", "3.13.5", "0.0.37")

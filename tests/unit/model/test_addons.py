@@ -125,4 +125,4 @@ def test_unsupported_versions_of_traefik_are_errors() -> None:
     assert "raefik" not in said(**chosen, versions={"traefik": "3.7.23"})
     for version in ("3.6.1", "4.0.0"):
         assert f"Traefik {version} cannot replace ingress-nginx" in said(**chosen, versions={"traefik": version})
-        assert "Traefik" not in said(versions={"traefik": version})
+        assert "Traefik" not in said(ingress={"controller": "nginx"}, versions={"traefik": version})

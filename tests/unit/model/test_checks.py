@@ -21,6 +21,7 @@ from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.model.releases.addons import supported_addons
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.sections.ranges import Range
+from reference_platform import pinned
 
 TODAY = date(2026, 11, 23)
 
@@ -31,7 +32,7 @@ def document(masters: int = 3, balancers: int = 1, **sections: Any) -> str:
         "masters": [{"name": f"m{n}", "address": f"10.0.1.{n}"} for n in range(1, masters + 1)],
         "workers": [{"name": "w1", "address": "10.0.2.1"}],
     }
-    return json.dumps({"name": "demo", "ssh": {"user": "a"}, "hosts": hosts, **sections}, indent=1)
+    return json.dumps(pinned({"name": "demo", "ssh": {"user": "a"}, "hosts": hosts, **sections}), indent=1)
 
 
 def read(text: str, today: date = TODAY) -> Loaded:

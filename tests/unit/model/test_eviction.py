@@ -7,7 +7,6 @@ import subprocess
 import pytest
 
 from mlops_infra.addons.ml.programs.keeper import garage
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.eviction import (
     IMAGE_DISK,
     POD_DISK,
@@ -17,6 +16,7 @@ from mlops_infra.model.eviction import (
     reserves_of,
 )
 from mlops_infra.pod.node_cache.pruning import Disk
+from reference_platform import reference_cluster
 
 GB = 10**9
 SIZES = [size * GB for size in (10, 40, 100, 429, 430, 1000, 4000, 60_000)]
@@ -33,7 +33,7 @@ KUBELETS = [
 
 def cluster_with(kubelet):
     hosts = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
-    return Cluster.model_validate({"name": "t", "ssh": {"user": "o"}, "hosts": hosts, "kubelet": kubelet})
+    return reference_cluster({"name": "t", "ssh": {"user": "o"}, "hosts": hosts, "kubelet": kubelet})
 
 
 def members(free, total):

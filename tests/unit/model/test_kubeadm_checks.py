@@ -12,11 +12,11 @@ import pytest
 
 from mlops_infra.model.checks.flags import check_flags
 from mlops_infra.model.checks.gates import check_gates
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.kubeadm.defaults import default_flags
+from reference_platform import pinned, reference_cluster
 
 HOSTS = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
 POLICY = {"audit-policy-file": "/etc/kubernetes/audit/policy.yaml"}
@@ -24,7 +24,7 @@ LOG = {"audit-log-path": "/srv/audit/api.log"}
 
 
 def said(**sections: Any) -> list[str]:
-    text = json.dumps({"name": "demo", "ssh": {"user": "a"}, "hosts": HOSTS, **sections}, indent=1)
+    text = json.dumps(pinned({"name": "demo", "ssh": {"user": "a"}, "hosts": HOSTS, **sections}), indent=1)
     try:
         load_text(text, Path("cluster.yaml"))
     except ConfigProblems as error:
@@ -114,11 +114,11 @@ def test_flags_that_a_component_has_are_accepted() -> None:
         "etcd": "etcd_args",
     }
     of_kubeadm = {
-        place: dict.fromkeys(default_flags(Cluster.model_validate(base), component), "")
+        place: dict.fromkeys(default_flags(reference_cluster(base), component), "")
         for component, place in places.items()
     }
     kubelet = {"extra_args": {"pod_infra-container-image": "a"}}
-    cluster = Cluster.model_validate(base | {"kubeadm": of_kubeadm, "kubelet": kubelet})
+    cluster = reference_cluster(base | {"kubeadm": of_kubeadm, "kubelet": kubelet})
     assert [finding.message for finding in check_flags(cluster)] == []
 
 
@@ -145,7 +145,7 @@ def test_removed_and_locked_gates_of_kubernetes_are_errors(
 @pytest.mark.parametrize(("gate", "is_known"), [("EphemeralContainers", False), ("NodeSwap", True), ("AllBeta", True)])
 def test_an_unknown_gate_is_a_warning(gate: str, is_known: bool) -> None:
     kubeadm = {"api_server_args": {"feature-gates": f"{gate}=true"}}
-    cluster = Cluster.model_validate({"name": "demo", "ssh": {"user": "a"}, "hosts": HOSTS, "kubeadm": kubeadm})
+    cluster = reference_cluster({"name": "demo", "ssh": {"user": "a"}, "hosts": HOSTS, "kubeadm": kubeadm})
     assert [finding.warning for finding in check_gates(cluster)] == ([] if is_known else [True])
 
 

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from mlops_infra.errors import ConfigError, ExitCode
 from mlops_infra.model.load import Loaded, load_cluster, load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
+from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.host.toml import to_toml
 
 ROOT = Path(__file__).parents[3]
@@ -56,7 +57,7 @@ def test_a_minimal_file_is_valid() -> None:
     cluster = load(MINIMAL).cluster
     assert cluster.endpoint_name == "api.demo.internal"
     assert cluster.endpoint_address == "10.0.0.3"
-    assert cluster.versions.kubernetes == "1.31.4"
+    assert cluster.versions.kubernetes == "1.36.7"
     assert cluster.lb.ingress.http_node_port == 32624
 
 
@@ -77,13 +78,15 @@ def test_the_example_is_valid() -> None:
 
 
 def test_defaults_in_the_example_are_correct() -> None:
-    """Except for values that depend on the site."""
+    """Except for values that depend on the site, and those that are marked as the reference platform's."""
     cluster = load_cluster(EXAMPLE).cluster
     bare = load(
-        "name: mlops\nssh: {user: ubuntu}\nmonitoring: {replicas: 2}\n"
+        "name: mlops\nssh: {user: ubuntu}\n"
+        "ingress: {controller: nginx}\nnetwork: {backend: vxlan}\nlogging: {store: none}\n"
         "hosts:\n  lb: [{name: lb-1, address: 10.110.190.21}]\n  masters: [{name: m1, address: 10.110.190.22}]\n"
     ).cluster
-    site = {"hosts", "metallb", "network", "control_plane_endpoint"}
+    site = {"hosts", "metallb", "network", "control_plane_endpoint", "versions"}
+    assert releases().earlier_defaults.items() <= dict(cluster.versions).items()
     assert cluster.model_dump(exclude=site) == bare.model_dump(exclude=site)
     assert cluster.network.model_dump(exclude={"node_cidr"}) == bare.network.model_dump(exclude={"node_cidr"})
     assert cluster.endpoint_name == bare.endpoint_name

@@ -13,6 +13,7 @@ from mlops_infra.model.load import load_cluster, load_text
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.sections.pool_ranges import completed
 from mlops_infra.model.sections.units import seconds_of, size_of
+from reference_platform import pinned_text
 
 BASE = """\
 name: x
@@ -106,6 +107,9 @@ def test_it_keeps_its_meaning():
     ],
 )
 def test_a_later_check_stops_only_the_strict_reading(more, said):
+    if "static" in more:
+        # The default reservations have CPU.
+        more = pinned_text(f"{more}\n")
     assert said in refusal(more).details
     assert said in " ".join(map(str, load(more, strict=False).harmful))
 

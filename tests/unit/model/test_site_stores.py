@@ -53,5 +53,5 @@ def test_a_switch_where_a_number_belongs():
 
 def test_containerd_2_without_a_limit_of_open_files():
     new, key = {"versions": {"kubernetes": "1.36.7"}}, "containerd.max_open_files"
-    assert "1024 files" in warnings(**new)[key]
-    assert key not in warnings() | warnings(**new, containerd={"max_open_files": 65536})
+    assert "1024 files" in warnings(**new, containerd={"max_open_files": None})[key]
+    assert key not in warnings(**new) | warnings(**new, containerd={"max_open_files": 65536})

@@ -13,7 +13,7 @@ NEWEST = releases().newest_platform
 @pytest.mark.parametrize(
     ("named", "containerd"),
     [
-        ({}, "1.7.27"),
+        ({}, "2.3.6"),
         ({"kubernetes": "1.31.4"}, "1.7.27"),
         ({"kubernetes": "1.35.12"}, "1.7.27"),
         ({"kubernetes": "1.36.8"}, "2.3.6"),
@@ -22,7 +22,6 @@ NEWEST = releases().newest_platform
     ],
 )
 def test_what_a_file_does_not_name_follows_kubernetes(named: dict[str, str], containerd: str) -> None:
-    """Also that of older files, which must mean the same for ever: running platforms would change."""
     assert Versions(**named).containerd == containerd  # type: ignore[arg-type]
 
 
@@ -33,7 +32,11 @@ def test_what_a_file_does_not_name_follows_kubernetes(named: dict[str, str], con
         ({"kubernetes": "1.31.4"}, "1.36.8", {"containerd": "2.3.6"}),
         ({"kubernetes": "1.31.4", "containerd": "1.7.27"}, "1.36.8", {"containerd": "2.3.6"}),
         ({"kubernetes": "1.31.4", "containerd": "1.7.36"}, "1.36.8", {}),
-        ({"kubernetes": "1.36.8"}, "1.37.3", {"flannel": "0.28.11", "metallb": "0.16.2"}),
+        (
+            {"kubernetes": "1.36.8", "flannel": "0.26.7", "metallb": "0.14.8"},
+            "1.37.3",
+            {"flannel": "0.28.11", "metallb": "0.16.2"},
+        ),
         ({"kubernetes": "1.36.8"}, "1.31.4", {"containerd": "1.7.27"}),
     ],
     ids=["same set", "next set", "named, but as tested", "pinned", "add-ons", "back to the running version"],

@@ -8,6 +8,7 @@ import pytest
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import MonitoringInputs, PhaseContext
+from reference_platform import reference_cluster
 
 
 def made(**parts: Any) -> Cluster:
@@ -25,7 +26,7 @@ def made(**parts: Any) -> Cluster:
         "metrics": {"enabled": True},
     }
     given["monitoring"] = {"enabled": True, **parts.pop("monitoring", {})}
-    return Cluster.model_validate(given | parts)
+    return reference_cluster(given | parts)
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.capabilities import IsMonitored
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.render import parse_documents
+from reference_platform import reference_cluster
 
 SHIPPED = shipped_rules()
 ALWAYS_FIRES = "Watchdog"
@@ -40,7 +41,7 @@ def cluster() -> Cluster:
     on |= {"ingress": {"domain": "ml.example.org"}, "ml": {"tracking": True, "queue": True}}
     on["ml"] |= {"shared": {"path": "/mnt/ml"}, "folders": [{"name": "sets", "path": "/data"}]}
     on |= {"workbench": {"enabled": True}}
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **on})
+    return reference_cluster({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **on})
 
 
 @pytest.fixture

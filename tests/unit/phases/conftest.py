@@ -8,6 +8,7 @@ from products import KUBEADM
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
+from reference_platform import reference_cluster
 
 # A minimal manifest with all that the changes to Flannel's manifest need.
 FLANNEL = b"""---
@@ -141,7 +142,7 @@ def made(**parts: Any) -> Cluster:
         "masters": [{"name": f"master-{n}", "address": f"10.0.0.1{n}"} for n in (1, 2, 3)],
         "workers": [{"name": f"worker-{n}", "address": f"10.0.0.2{n}"} for n in (1, 2, 3)],
     }
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, **parts})
+    return reference_cluster({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, **parts})
 
 
 @pytest.fixture

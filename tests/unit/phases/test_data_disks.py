@@ -2,11 +2,11 @@
 
 import pytest
 
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.data_paths import data_paths
 from mlops_infra.phases.preflight.disks import room_findings
 from mlops_infra.phases.preflight.file_systems import FileSystem
 from mlops_infra.phases.preflight.report import HostReport
+from reference_platform import reference_cluster
 
 IMAGES = "/var/lib/containerd"
 VOLUMES = "/var/lib/mlops-infra/volumes"
@@ -24,7 +24,7 @@ def judged(root, apart=None, *, spare=(), kubeadm=False, **settings):
     """The findings for one server with the ML services. `apart`: the data paths that are not on `root`."""
     hosts = {"masters": [{"name": "m1", "address": "10.0.0.2"}]}
     given = {"name": "site", "ssh": {"user": "o"}, "hosts": hosts, "storage": {"class": "local-path"}}
-    cluster = Cluster.model_validate(given | {"ml": {"tracking": True}, "workbench": {"enabled": True}} | settings)
+    cluster = reference_cluster(given | {"ml": {"tracking": True}, "workbench": {"enabled": True}} | settings)
     (host,) = cluster.nodes
     disks = {one.path: root for one in data_paths(cluster, host)} | (apart or {})
     report = HostReport(prepared=False, kubeadm=kubeadm, disks=disks, local_disks=spare)

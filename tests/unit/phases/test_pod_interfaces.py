@@ -6,7 +6,7 @@ import pytest
 
 from mlops_infra.addons.flannel.pod_interfaces import pod_interfaces
 from mlops_infra.core import ABSENT, Absent, Facts, Unit, UnitFact
-from mlops_infra.model.cluster import Cluster
+from reference_platform import reference_cluster
 
 NETWORKD, MANAGER = "systemd-networkd.service", "NetworkManager.service"
 USED = UnitFact("loaded", "active", "running", "enabled", needs_reload=False)
@@ -16,7 +16,7 @@ UNUSED = UnitFact("loaded", "inactive", "dead", "disabled", needs_reload=False)
 def written(networkd: UnitFact | Absent, manager: UnitFact | Absent, cni: str = "flannel") -> set[str]:
     """The files that a new node gets."""
     hosts = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
-    cluster = Cluster.model_validate({"name": "c", "ssh": {"user": "u"}, "hosts": hosts, "network": {"cni": cni}})
+    cluster = reference_cluster({"name": "c", "ssh": {"user": "u"}, "hosts": hosts, "network": {"cni": cni}})
     resources = pod_interfaces(cluster)
     files = {probe: ABSENT for resource in resources for probe in resource.probes()}
     facts = Facts({**files, Unit(NETWORKD): networkd, Unit(MANAGER): manager})

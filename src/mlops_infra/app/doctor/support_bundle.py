@@ -25,6 +25,7 @@ from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.hosts import chosen
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.site.new_defaults import asked_if_unknown
 from mlops_infra.app.site.record import Record, ask_masters
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
@@ -113,7 +114,7 @@ def create_bundle(
 
     `out_file`: the archive; None for a new file in the working directory.
     """
-    context = open_site(request.config, request.lab)
+    context = asked_if_unknown(open_site(request.config, request.lab), person.ask_secret)
     hosts = chosen(context, request.limit)
     path = out_file or default_path(context.cluster, datetime.now(UTC))
     person.note(f"collecting from {len(hosts)} hosts, for at most {bounds.seconds:.0f} s")

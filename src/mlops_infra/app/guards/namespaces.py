@@ -10,7 +10,7 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_record_probe
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.phases.user_pods import is_from_before
+from mlops_infra.phases.user_pods import POLICY
 from mlops_infra.resources import ENFORCE
 from mlops_infra.resources.api_namespaces import was_created_by_us
 
@@ -20,13 +20,10 @@ _LEVELS = ("privileged", "baseline", "restricted")
 
 
 def access_probes(cluster: Cluster) -> frozenset[Probe[Any]]:
-    return frozenset({*map(_namespace, cluster.team_names), *map(team_record_probe, cluster.team_names)})
+    return frozenset({POLICY, *map(_namespace, cluster.team_names), *map(team_record_probe, cluster.team_names)})
 
 
 def access_findings(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
-    if cluster.access.confine_pods is None and cluster.user_namespaces and is_from_before(api):
-        brief = "users' pods can run on the masters, and take the priority of the system's pods"
-        yield PreflightFinding("", "warn", brief, "", "set `access.confine_pods: true`; `false` keeps it so")
     for team in cluster.team_names:
         is_new = isinstance(api.answer(team_record_probe(team)), Absent)
         for brief, cause, remedy in _faults(cluster, team, api):

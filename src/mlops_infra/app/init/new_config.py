@@ -15,8 +15,7 @@ from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.files import replace_file
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
-from mlops_infra.model.releases.addons import supported_addons
-from mlops_infra.model.releases.data import parse_version, releases, versions_with
+from mlops_infra.model.releases.data import releases
 from mlops_infra.model.schema import schema_text
 from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.network import Network
@@ -27,23 +26,6 @@ __all__ = ["compose", "refuse_existing", "write_cluster_file"]
 
 SCHEMA = ".mlops-infra/cluster.schema.json"
 """Stored next to cluster.yaml, so that editors work offline."""
-_KUBELET = """\
-kubelet:
-  # A node that is short of memory or disk space evicts Jobs and applications, and not the platform's own pods.
-  protect_platform: true
-  config:
-    # Pods cannot take this from the operating system, the kubelet and containerd.
-    systemReserved: {cpu: 100m, memory: 256Mi}
-    kubeReserved: {cpu: 100m, memory: 512Mi}
-    # With the default of 100Mi, a node without memory can stall instead of evicting a pod. The rest are defaults,
-    # and `up` takes the two shares of disk space from at most 400 GiB.
-    evictionHard:
-      memory.available: 500Mi
-      nodefs.available: 10%
-      nodefs.inodesFree: 5%
-      imagefs.available: 15%
-      imagefs.inodesFree: 5%
-"""
 
 
 def compose(answers: Answers) -> str:
@@ -63,12 +45,11 @@ def compose(answers: Answers) -> str:
         else f"# control_plane_endpoint: api.{a.name}.internal",
         "",
     ]
-    kubernetes = a.kubernetes or releases().newest_platform
     lines += [
-        "# Other components get the versions that were tested with this Kubernetes, unless they are named here.",
-        "versions:",
-        f'  kubernetes: "{kubernetes}"',
-        *(f'  {name}: "{version}"' for name, version in _versions(a, kubernetes).items()),
+        "# A new platform gets current versions. A running one keeps its own until `mlops-infra upgrade apply`.",
+        f'versions: {{kubernetes: "{a.kubernetes}"}}'
+        if a.kubernetes
+        else f'# versions: {{kubernetes: "{releases().newest_platform}"}}',
         "",
     ]
     lines += [
@@ -107,42 +88,12 @@ def compose(answers: Answers) -> str:
     if a.parts:
         return "\n".join(lines[:-1]) + "\n"
     lines += [*_lb_lines(a), ""]
-    lines += [
-        "ingress:",
-        "  controller: traefik",
-        f"  domain: {_text(a.ml)}" if a.ml else "  # domain: ml.example.com        # HTTPS for all names below it",
-        "",
-        *_ml_lines(a),
-        "",
-        *_kubelet_lines(a, kubernetes),
-        "",
-        "# With containerd 2, every pod could otherwise open only 1024 files.",
-        "containerd:",
-        "  max_open_files: 1048576",
-        "",
-    ]
-    lines += ["# Monitoring outlives any one node, Prometheus and Alertmanager have a login, Grafana keeps its data."]
-    lines += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
-    no_receiver = "  # receivers: [{name: team, slack: {url: {env: SLACK_URL}}}]   # without one, no alert is sent"
-    lines += [f"  receivers: [{_flow(a.receiver)}]" if a.receiver else no_receiver, ""]
-    lines += [*_backup_lines(a), ""]
+    lines += ["# HTTPS for all names below this domain."]
+    lines += ["ingress:", f"  domain: {_text(a.ml)}"] if a.ml else ["# ingress:", "#   domain: ml.example.com"]
+    lines += ["", *_ml_lines(a), "", *_monitoring_lines(a), "", *_backup_lines(a), ""]
     lines += ["# Your own Helm charts and manifests.", "# addons: [{name: team, manifests: manifests/}]", ""]
-    lines += [
-        "# The logs of all pods and hosts in one place, for `mlops-infra logs --search`. `none`: only on the hosts."
-    ]
-    lines += ["logging:", "  store: victorialogs", ""]
-    lines += ["# Secrets are encrypted in etcd, with a key that is only on the masters and in backups."]
-    lines += ["security:", "  encrypt_secrets: true", ""]
     lines += _metallb_lines(a)
     return "\n".join(lines) + "\n"
-
-
-def _versions(a: Answers, kubernetes: str) -> dict[str, str]:
-    """The supported versions that are not the defaults for this Kubernetes."""
-    if a.parts or (parse_version(kubernetes) or ())[:2] < (parse_version(releases().newest_platform) or ())[:2]:
-        return supported_addons(kubernetes)
-    default, newest = versions_with(kubernetes), versions_with(f"{releases().upgrade_to}.0")
-    return {name: one for name, one in newest.items() if name not in default} | supported_addons(kubernetes)
 
 
 def _with_gpu(a: Answers) -> list[NewHost]:
@@ -168,8 +119,7 @@ def _untainted_masters(a: Answers, with_gpu: list[NewHost]) -> list[NewHost]:
 
 def _ml_lines(a: Answers) -> list[str]:
     settings: dict[str, Any] = {"tracking": True, "registry": True, "queue": True}
-    settings |= {"volume": a.store_size or Ml().volume, "quotas_count_artifacts": True}
-    settings |= {"fair_between_people": True, "idle_gpus": "2h"}
+    settings["volume"] = a.store_size or Ml().volume
     prefix = "" if a.ml else "# "
     return [
         "# MLflow, S3, a registry and a queue for Jobs. They need `ingress.domain`, and three workers for a failover.",
@@ -180,27 +130,21 @@ def _ml_lines(a: Answers) -> list[str]:
     ]
 
 
+def _monitoring_lines(a: Answers) -> list[str]:
+    comment = "# Without a receiver, no alert is sent."
+    if a.receiver:
+        return [comment, "monitoring:", f"  receivers: [{_flow(a.receiver)}]"]
+    return [comment, "# monitoring:", "#   receivers: [{name: team, slack: {url: {env: SLACK_URL}}}]"]
+
+
 def _backup_lines(a: Answers) -> list[str]:
     saved = "etcd and the ML database" if a.ml else "etcd"
     lines = [f"# Each night the masters back up {saved}."]
     if a.backup_to:
         lines.append("# All volumes but those of metrics and logs go to the destination in `copies`, and so does etcd.")
-        settings = ["volumes: {enabled: true}", f"copies: [{_flow(a.backup_to)}]"]
-    else:
-        lines.append("# Volumes are in no backup yet. They need both lines below, with `s3`, `ssh` or `folder`.")
-        settings = ["# volumes: {enabled: true}", "# copies: [{name: vault, folder: {path: /mnt/nas/backups}}]"]
-    return [*lines, "backup:", "  schedule: {enabled: true}", *(f"  {line}" for line in settings)]
-
-
-def _kubelet_lines(a: Answers, kubernetes: str) -> list[str]:
-    lines = _KUBELET.splitlines()
-    # The kubelet has this setting from Kubernetes 1.32 on.
-    if a.ml and (parse_version(kubernetes) or ()) >= (1, 32):
-        lines += [
-            "    # When a notebook's cell runs out of memory, only its kernel is killed, and not the whole notebook.",
-            "    singleProcessOOMKill: true",
-        ]
-    return lines
+        return [*lines, "backup:", f"  copies: [{_flow(a.backup_to)}]"]
+    lines.append("# Volumes are in no backup yet. They need a destination in `copies`: `s3`, `ssh` or `folder`.")
+    return [*lines, "# backup:", "#   copies: [{name: vault, folder: {path: /mnt/nas/backups}}]"]
 
 
 def _metallb_lines(a: Answers) -> list[str]:
@@ -208,8 +152,7 @@ def _metallb_lines(a: Answers) -> list[str]:
         return [
             "# Addresses for Services of type LoadBalancer. If you have spare ones, replace `enabled: false` by",
             "# `pool: [FIRST-LAST]`.",
-            "metallb:",
-            "  enabled: false",
+            "metallb: {enabled: false}",
         ]
     lines = ["# Addresses for Services of type LoadBalancer; without a pool these Services stay pending."]
     if a.pool:
@@ -269,15 +212,14 @@ def _network_lines(a: Answers) -> list[str]:
     pods = _free([defaults.pod_cidr, "10.200.0.0/16", "172.20.0.0/16"], hosts)
     services = _free([defaults.service_cidr, "10.201.0.0/16", "172.21.0.0/16"], hosts)
     lines = [
-        "network:",
-        "  # No tunnel inside a subnet. Use `vxlan` where the network drops foreign addresses, as in clouds.",
-        "  backend: vxlan-direct",
+        "  # backend: vxlan                  # where the network drops foreign addresses, as in clouds",
         "  # node_cidr: NETWORK              # the network of the hosts; their addresses are checked against it",
     ]
     if (pods, services) == (defaults.pod_cidr, defaults.service_cidr):
-        return [*lines, f"  # pod_cidr: {pods}", f"  # service_cidr: {services}"]
+        lines += [f"  # pod_cidr: {pods}", f"  # service_cidr: {services}"]
+        return ["# network:", *(line.replace("  # ", "#   ", 1) for line in lines)]
     why = "  # The default networks do not fit the addresses of the hosts, so others are used."
-    return [*lines, why, f"  pod_cidr: {pods}", f"  service_cidr: {services}"]
+    return ["network:", *lines, why, f"  pod_cidr: {pods}", f"  service_cidr: {services}"]
 
 
 def _pool(a: Answers) -> list[str]:

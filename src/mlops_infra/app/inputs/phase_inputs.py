@@ -18,6 +18,7 @@ from mlops_infra.app.site.generated import (
     generated_for,
     secret_sources,
 )
+from mlops_infra.app.site.running_values import values_text, values_to_record
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.signing_keys import is_expired, signing_key
 from mlops_infra.app.user_files.secrets_and_keys import image_digests
@@ -25,6 +26,7 @@ from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.files import Unreadable
+from mlops_infra.model.omitted import Values
 from mlops_infra.model.references import referenced_path, referenced_text
 from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.sections.timeouts import without_timeouts
@@ -32,13 +34,13 @@ from mlops_infra.phases.addon.capabilities import HasInputs
 from mlops_infra.phases.addon.manifests import pinned_files
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import AptKey, PhaseContext
-from mlops_infra.phases.record import FORMAT
+from mlops_infra.phases.record import FORMAT, VALUES_COPY
 from mlops_infra.phases.user_addons.inputs import Prepared
 from mlops_infra.render.catalogue import artifact, fetch, version_key
 from mlops_infra.render.parsed import as_json, cached
 from mlops_infra.resources import LocalIndex
 
-__all__ = ["config_copy", "phase_context"]
+__all__ = ["config_copy", "phase_context", "values_copy"]
 
 
 def phase_context(
@@ -81,6 +83,7 @@ def phase_context(
     known = {**secrets, **generated.secrets}
     kept = {name: one.reveal() for name, one in known.items() if name in RECORDED or name in generated.secrets}
     copies = {"cluster.yaml": Secret(config_copy(context)), "secrets.json": Secret(json.dumps(kept) + "\n")}
+    copies[Path(VALUES_COPY).name] = Secret(values_text(values_copy(context)))
     copies["format"] = Secret(f"{FORMAT}\n")
     if generated.replaces_key:
         copies["recipient"] = Secret(generated.recipient + "\n")
@@ -107,6 +110,11 @@ def phase_context(
 def config_copy(context: SiteContext) -> str:
     """cluster.yaml as the masters record it."""
     return without_timeouts(context.edited or context.site.config.read_text("utf-8"))
+
+
+def values_copy(context: SiteContext) -> Values:
+    """Returns the values that the masters record with this run."""
+    return values_to_record(context.cluster, context.running, context.sections)
 
 
 def _addons(context: SiteContext, logins: Mapping[str, Secret]) -> tuple[Prepared, ...]:

@@ -16,6 +16,7 @@ from mlops_infra.app.no_api import no_api
 from mlops_infra.app.outage.guards import balances, foreign_platform
 from mlops_infra.app.platform import Platform, Proposal, check_names
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
+from mlops_infra.app.site.running_values import note_values
 from mlops_infra.core import API, HostProblem
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
 from mlops_infra.engine.errors import PlanMoved
@@ -195,6 +196,7 @@ class Reset:
         if not self.names and run.changed:
             # It is for a cluster that does not exist any more. `up` fetches that of the next one.
             platform.context.site.kubeconfig.unlink(missing_ok=True)
+            note_values(platform.context.site, {})
         return ResetDone(planned, run, backup, dump)
 
     def _reasons(self, cluster: Cluster, found: ResetPlan, seen: Observation) -> Iterator[str]:

@@ -10,8 +10,10 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from mlops_infra.app.backup.bundle import Manifest, extract, verify
+from mlops_infra.app.restore.bundled_values import bundled_values, value_files
 from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.record import RECIPIENT, SECRETS, digest_of, secrets_in
+from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.site import Site
@@ -35,7 +37,7 @@ def recover_site(bundle: Path, key_files: Sequence[Path], identities: Sequence[A
     if site.config.exists():
         raise UsageError(f"{site.config} exists already: only a missing one is restored from a bundle")
     manifest = verify(bundle, identities)
-    found = extract(bundle, identities, lambda name: name.startswith("cluster/"))
+    found = extract(bundle, identities, lambda name: name.startswith("cluster/") or name in value_files(manifest))
     if "cluster/cluster.yaml" not in found:
         raise InfraError(
             f"{bundle} has no cluster.yaml",
@@ -45,11 +47,12 @@ def recover_site(bundle: Path, key_files: Sequence[Path], identities: Sequence[A
     site.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     written = []
     for name, content in sorted(found.items(), key=lambda item: item[0] == "cluster/cluster.yaml"):
-        target = _target(name, site)
+        target = _target(name, site) if name.startswith("cluster/") else None
         if target is not None and not target.exists():
             target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             _write(target, content)
             written.append(target)
+    note_values(site, bundled_values(manifest, found, ""))
     own = key_path(site)
     if key_files and not own.exists():
         _write(own, key_files[0].read_bytes())

@@ -22,6 +22,7 @@ from mlops_infra.app.backup.upload import upload
 from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.inputs.site_files import check_named
 from mlops_infra.app.preflight_report import refuse
+from mlops_infra.app.restore.bundled_values import bundled_values, value_files
 from mlops_infra.app.restore.data_loss import DataLoss
 from mlops_infra.app.restore.restore_files import master_files
 from mlops_infra.app.restore.restore_key import ENCRYPTION_PATHS, key_for_restore, keys_on
@@ -49,6 +50,7 @@ from mlops_infra.engine.result import RunResult
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
+from mlops_infra.model.omitted import Values
 from mlops_infra.operations.restore import STATE, Master, Restore, emptied_command
 from mlops_infra.phases.kubeadm.config import init_yaml
 from mlops_infra.phases.programs import restore_phases
@@ -58,6 +60,7 @@ __all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of"
 
 BARE_PHASES = frozenset({"hosts", "runtime", "lb", "masters", "restic"})
 """What `up` installs on bare hosts before a cluster can be restored to them."""
+_ENCRYPTS = "security.encrypt_secrets"
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +95,8 @@ class RestorePlan:
     """Whether volumes have backups of their own."""
     endpoints: tuple[str, ...] = ()
     """Those of `mlops` in the bundle, as `NAMESPACE/NAME`."""
+    values: Values = field(default_factory=dict)
+    """What the restored platform has for the keys that cluster.yaml omits."""
 
     @property
     def may_be_to_bare_hosts(self) -> bool:
@@ -118,10 +123,19 @@ def plan_restore(
     Raises ConfigError where a file or variable that cluster.yaml names is missing here, BundleError for a bundle that
     is damaged or of another cluster or version, InfraError where a restore would do harm or cannot work.
     """
-    cluster, masters = context.cluster, [h.name for h in context.cluster.hosts.masters]
+    masters = [h.name for h in context.cluster.hosts.masters]
     check_named(context)
     steps.start("verify")
-    manifest = verify(path, keys, identity_of(cluster, context.site))
+    manifest = verify(path, keys, identity_of(context.cluster, context.site))
+    of_master = {f"hosts/{manifest.host}{name}": name for name in ENCRYPTION_PATHS}
+    format_file = f"hosts/{manifest.host}{FORMAT_FILE.path}"
+    read = extract(path, keys, lambda name: name in (KEYS, format_file, *of_master, *value_files(manifest)))
+    values = dict(bundled_values(manifest, read, context.site.config.read_text("utf-8-sig")))
+    if context.running.get(_ENCRYPTS):
+        # Masters that have begun to encrypt cannot go back.
+        values[_ENCRYPTS] = True
+    context = context.with_running(values)
+    cluster = context.cluster
     check_versions(manifest, cluster, str(path))
     with path.open("rb") as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
@@ -134,9 +148,6 @@ def plan_restore(
     rebuilt = tuple(n for n in masters if not hosts[n].is_complete_master(ca))
     files, ignored = master_files(manifest, cluster) if rebuilt else ((), ())
     replaced = any(one.token == token and one.replaced_data for n in masters for one in hosts[n].restores)
-    of_master = {f"hosts/{manifest.host}{name}": name for name in ENCRYPTION_PATHS}
-    format_file = f"hosts/{manifest.host}{FORMAT_FILE.path}"
-    read = extract(path, keys, lambda name: name in (KEYS, format_file, *of_master))
     # Bare masters have no format of their own.
     refuse(format_findings(format_in(read.get(format_file, b"").decode("ascii", "replace"))))
     bundled = {name: read[entry] for entry, name in of_master.items() if entry in read}
@@ -149,7 +160,7 @@ def plan_restore(
         path, digest, manifest, token or new_token(), token is not None, replaced, tuple(masters), rebuilt,
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
         _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
-        cluster.backup.saves_volumes, _endpoints_in(listed or b""),
+        cluster.backup.saves_volumes, _endpoints_in(listed or b""), values,
     )  # fmt: skip
 
 

@@ -27,6 +27,7 @@ from mlops_infra.app.restore.restore_preflight import PATIENCE
 from mlops_infra.app.restore.schedules import pause_schedules
 from mlops_infra.app.site.backup_keys import identities
 from mlops_infra.app.site.grant_record import Grant
+from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
@@ -138,8 +139,11 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         return losses_by(Cause.RELOAD, foreign_work_in(seen.facts), hosts)
 
     def apply(self, platform: Platform, person: Person, planned: RestorePlan) -> Restored:
-        started, context = time.monotonic(), platform.context
-        platform = platform.with_context(context, restores=True)
+        started = time.monotonic()
+        context = platform.context.with_running(planned.values)
+        platform = platform.with_context(context, restores=True, running=planned.values)
+        # If the restore is interrupted, rebuilt masters have no record yet.
+        note_values(context.site, planned.values)
         recover_generated(planned.bundle, planned.keys, planned.manifest, context.site)
         if self.accepts_stale_file(platform, planned):
             platform = platform.with_context(context, overwrite=True)

@@ -9,13 +9,16 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.app.site.package_sources import check_package_sources
 from mlops_infra.app.site.pinned_manifests import check_pinned
+from mlops_infra.app.site.running_values import known_values, starting_values
 from mlops_infra.errors import ConfigError
 from mlops_infra.lab.credentials import with_lab_credentials
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import ConfigCheck, Loaded, load_cluster
 from mlops_infra.model.loading.problem import Problem
+from mlops_infra.model.omitted import Values
 from mlops_infra.model.releases.data import releases
+from mlops_infra.model.sections.base import Section
 from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addon.capabilities import KeepsData
@@ -44,6 +47,21 @@ class SiteContext:
     """The text of cluster.yaml after an edit that is planned, and not yet written."""
     rendered: tuple[Prepared, ...] = ()
     """Charts as a master has rendered them, which replace those of the workstation."""
+    sections: frozenset[str] | None = None
+    """The sections of cluster.yaml that a partial run applies."""
+
+    @property
+    def running(self) -> Values:
+        """The values that the platform had before this command. They are empty for a new one."""
+        return self.loaded.running
+
+    def with_running(self, running: Values) -> SiteContext:
+        """The same platform, which has turned out to have these values. What a command has changed in it stays."""
+        if running == self.running:
+            return self
+        other = open_site(self.site.config, self.site.lab, running=running)
+        cluster = _with_changes(self.cluster, self.loaded.cluster, other.loaded.cluster)
+        return replace(self, cluster=cluster, warnings=other.warnings, loaded=other.loaded)
 
     def with_version(self, component: str, version: str) -> SiteContext:
         """The same platform with another version of a component than cluster.yaml names, and of what follows it.
@@ -75,10 +93,12 @@ def open_site(
     lab: bool = False,  # noqa: FBT001, FBT002 - `--lab` as it is
     *,
     strict_with: ConfigCheck | None = None,
+    running: Values | None = None,
 ) -> SiteContext:
     """Reads cluster.yaml, for the lab with its overlay. Writes nothing.
 
     What only does harm when it is applied is among the warnings. With the further check `strict_with` it is an error.
+    `running` are the values of the platform; by default those that this workstation knows.
     Raises ConfigProblems if the file has errors, ConfigError if the lab does not exist.
     """
     config = Path(config).absolute() if not Path(config).is_absolute() else Path(config)
@@ -96,11 +116,26 @@ def open_site(
         yield from strict_with(cluster) if strict_with else ()
 
     overlay = _shown(site.overlay) if lab else None
-    loaded = load_cluster(_shown(config), overlay, extra_check=extra_check, strict=strict_with is not None)
+    if running is None:
+        running = known_values(site) or starting_values(site)
+    strict = strict_with is not None
+    loaded = load_cluster(_shown(config), overlay, extra_check=extra_check, strict=strict, running=running)
     cluster = with_noted_store(loaded.cluster, site)
     if lab:
         cluster = with_lab_credentials(cluster)
     return SiteContext(cluster, site, (*loaded.harmful, *loaded.warnings), loaded.document, loaded)
+
+
+def _with_changes(value: Any, before: Any, after: Any) -> Any:
+    """Returns a section or a value with the changes from `before` to `after`."""
+    if before == after:
+        return value
+    if not all(isinstance(one, Section) for one in (value, before, after)):
+        return after
+    changed = {name: _with_changes(part, getattr(before, name), getattr(after, name)) for name, part in value}
+    result = value.model_copy(update=changed)
+    result.model_fields_set.intersection_update(value.model_fields_set)
+    return result
 
 
 def _shown(path: Path) -> Path:

@@ -7,7 +7,10 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.site.new_defaults import asked_if_unknown
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.defaults import ARRIVING, KEPT
+from mlops_infra.model.omitted import filled, is_omitted, value_of
 from mlops_infra.model.releases.addons import components, is_pinned
 from mlops_infra.model.sections.base import Section
 from mlops_infra.model.sections.hosts import Host
@@ -19,7 +22,11 @@ __all__ = ["effective", "effective_yaml", "schema_text", "valid_shape"]
 
 def effective(cluster: Cluster) -> dict[str, Any]:
     """The cluster as plain values with the structure of cluster.yaml. Unset keys are omitted, secrets are masked."""
-    shown: dict[str, Any] = _plain(cluster)
+    # These would get their defaults if they were omitted.
+    keys = [kept.key for kept in KEPT if kept.applies(cluster)] + [
+        one.key for one in ARRIVING if one.declined_by is None
+    ]
+    shown = filled(_plain(cluster), {key: None for key in keys if value_of(cluster, key) is None})
     shown["control_plane_endpoint"] = cluster.endpoint_name
     return {name: shown[name] for name in Cluster.model_fields if name in shown}
 
@@ -32,7 +39,7 @@ def effective_yaml(config: Path, lab: bool = False) -> tuple[str, SiteContext]: 
     from ruamel.yaml import YAML  # not needed by `validate`
     from ruamel.yaml.comments import CommentedMap
 
-    site = open_site(config, lab)
+    site = asked_if_unknown(open_site(config, lab))
     yaml = YAML(typ="rt")
     yaml.width = 4096
     yaml.indent(mapping=2, sequence=4, offset=2)
@@ -41,7 +48,8 @@ def effective_yaml(config: Path, lab: bool = False) -> tuple[str, SiteContext]: 
     versions = shown["versions"] = CommentedMap(shown["versions"])
     kubernetes = versions["kubernetes"]
     for name, version in tested_with(kubernetes).items():
-        if versions[name] != version and (name not in components() or is_pinned(name, versions[name], kubernetes)):
+        is_named = not is_omitted(site.document, f"versions.{name}")
+        if versions[name] != version and is_named and (name not in components() or is_pinned(name, versions[name])):
             versions.yaml_add_eol_comment(f"pinned; {version} was tested with this Kubernetes", name)
     yaml.dump(shown, out)
     return out.getvalue(), site

@@ -9,6 +9,7 @@ from mlops_infra.app.scope import Request
 from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import NEW_KEY, RECORDED, Generated, secret_sources
+from mlops_infra.app.site.new_defaults import arriving_findings, recorded_values, unknown_values
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.core import API, Phase, Plan
@@ -30,6 +31,7 @@ __all__ = [
     "secret_findings",
     "unknown_secrets",
     "unread_record_findings",
+    "value_findings",
 ]
 
 
@@ -50,6 +52,17 @@ def unread_record_findings(record: Record) -> Iterator[PreflightFinding]:
     for name in record.unread:
         brief = "the record of the platform in /var/lib/mlops-infra could not be read"
         yield PreflightFinding(name, "refuse", brief, "", "Run again. To see which file it is: mlops-infra plan")
+
+
+def value_findings(
+    context: SiteContext, request: Request, record: Record, seen: Observation
+) -> Iterator[PreflightFinding]:
+    """Refuses a platform whose values a failed read hides. Otherwise it names the defaults that arrive."""
+    is_unknown = request.running is None and recorded_values(context, record) is None
+    if is_unknown and (record.has_damaged_values or _is_out_of_reach(record, seen)):
+        yield unknown_values(record)
+    elif record.members or record.config:
+        yield from arriving_findings(context, seen.api)
 
 
 def unknown_secrets(record: Record, generated: Generated, seen: Observation) -> PreflightFinding | None:

@@ -3,26 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.load import load_cluster
-from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.phases.addon.registry import addons
 
-__all__ = ["check_pinned", "load_for_mirror"]
-
-
-def load_for_mirror(config: Path) -> Cluster:
-    """For the lab and its mirror, which apply nothing but need versions that exist. Raises ConfigError."""
-    loaded = load_cluster(config, extra_check=check_pinned, strict=False)
-    if wrong := [one for one in loaded.harmful if one.path.startswith("versions")]:
-        raise ConfigProblems(wrong, path=config)
-    return loaded.cluster
+__all__ = ["check_pinned"]
 
 
 def check_pinned(cluster: Cluster) -> Iterator[ConfigFinding]:

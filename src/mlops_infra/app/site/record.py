@@ -14,17 +14,19 @@ from itertools import groupby
 from typing import Any
 
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.running_values import values_in
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret
+from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret, Stat
 from mlops_infra.engine.failed_reads import FailedReads, failed_reads
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
-from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
+from mlops_infra.model.omitted import Values
 from mlops_infra.phases.backup import DUMP_RECIPIENTS, RECIPIENTS
-from mlops_infra.phases.record import CONFIG_COPY, DIRECTORY
+from mlops_infra.phases.record import CONFIG_COPY, DIRECTORY, VALUES_COPY
 from mlops_infra.transport import Transport
 
 __all__ = [
@@ -34,6 +36,7 @@ __all__ = [
     "PROBES",
     "RECIPIENT",
     "SECRETS",
+    "VALUES",
     "Applied",
     "Record",
     "ask_masters",
@@ -46,12 +49,26 @@ __all__ = [
 SECRETS = ReadText(f"{DIRECTORY}/secrets.json")
 RECIPIENT = ReadText(f"{DIRECTORY}/recipient")
 _CONFIG = ReadText(CONFIG_COPY, 4 << 20)
+VALUES = ReadText(VALUES_COPY)
+_ENCRYPTION_KEY = Stat(ENCRYPTION_FILE)
 _LOG = ReadText(f"{DIRECTORY}/applied.log")
 FORMAT_FILE = ReadText(f"{DIRECTORY}/format")
 _TIMER = ReadText(RECIPIENTS)
 _DUMPS = ReadText(DUMP_RECIPIENTS)
 PROBES: frozenset[Probe[Any]] = frozenset(
-    {SECRETS, RECIPIENT, _CONFIG, _LOG, FORMAT_FILE, _TIMER, _DUMPS, MANIFEST, ADMIN_KUBECONFIG}
+    {
+        SECRETS,
+        RECIPIENT,
+        _CONFIG,
+        VALUES,
+        _LOG,
+        FORMAT_FILE,
+        _TIMER,
+        _DUMPS,
+        _ENCRYPTION_KEY,
+        MANIFEST,
+        ADMIN_KUBECONFIG,
+    }
 )
 """For each master."""
 CONFIG_FILES = (_CONFIG, _LOG)
@@ -99,6 +116,12 @@ class Record:
     """The highest format that a release has written to the platform."""
     unread: Mapping[str, FailedReads] = field(default_factory=dict)
     """The files of the record that could not be read, by master; empty if one master has shown all of them."""
+    values: Values | None = None
+    """The values that the platform runs with. Releases before 0.6 recorded none."""
+    has_damaged_values: bool = False
+    """Whether masters have the file with these values, and none of them can show an intact one."""
+    encrypts: bool = False
+    """Whether a master has the key of `security.encrypt_secrets`."""
 
     def require(self, *files: ReadText) -> None:
         """Raises InfraError if one of these files could not be read, because it would look empty."""
@@ -129,6 +152,8 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
     named = _PUBLIC_KEY.findall(re.sub("#.*", "", configs[0])) if configs else ()
     unread = {name: failed for name, one in ours.items() if (failed := failed_reads(one, PROBES & one.keys()))}
     is_whole = any(one.value(_CONFIG) for name, one in ours.items() if name not in unread)
+    copies = [values_in(one.value(VALUES) or "") for one in newest if VALUES in one and one.answer(VALUES) != ABSENT]
+    values = next(filter(None, copies), None)
     return Record(
         configs[0] if configs else "",
         _history(newest, configs),
@@ -139,6 +164,9 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
         tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
         max((format_in(facts.value(FORMAT_FILE) or "") for facts in newest), default=1),
         {} if is_whole else unread,
+        values,
+        bool(copies) and values is None,
+        any(one.value(_ENCRYPTION_KEY) for one in newest),
     )
 
 

@@ -7,7 +7,13 @@ from collections.abc import Iterator
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import Generated, SecretGenerator, generated_for
-from mlops_infra.app.site.guards import format_findings, recipient_findings, secret_findings, unread_record_findings
+from mlops_infra.app.site.guards import (
+    format_findings,
+    recipient_findings,
+    secret_findings,
+    unread_record_findings,
+    value_findings,
+)
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.staleness import doubt_about, note_applied, noted_as_applied, stale_findings
 from mlops_infra.engine.observation import Observation
@@ -35,6 +41,7 @@ class Truth:
             return
         yield from self.staleness(context.site, record, overwrite=request.overwrite)
         generated = self.generated(context, request)
+        yield from value_findings(context, request, record, seen)
         yield from secret_findings(context, record, generated, seen)
         yield from recipient_findings(context.cluster, record, generated, request.drop_recipient)
 

@@ -7,7 +7,8 @@ from collections.abc import Callable, Collection, Mapping
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.model.checks.addon_versions import enabled_addons
 from mlops_infra.model.edit import set_value
-from mlops_infra.model.releases.addons import components, is_pinned
+from mlops_infra.model.releases.addons import is_pinned, supported_addons
+from mlops_infra.model.releases.data import releases
 
 __all__ = ["unsupported_parts", "write_addon_versions"]
 
@@ -16,10 +17,9 @@ Parts = Mapping[str, tuple[str, str]]
 
 
 def unsupported_parts(context: SiteContext, running: Mapping[str, str], chosen: Collection[str]) -> Parts:
-    """The chosen add-ons that run in their default version, or in one that an earlier `init` wrote, although a newer
-    one is supported.
+    """The chosen add-ons that run in an earlier default version, or in one that does harm.
 
-    Any other version in cluster.yaml is pinned: it stays.
+    Any other version is pinned: it stays.
     """
     declared = context.declared
     # Fluentd's version is not observed: `up` changes it with cluster.yaml.
@@ -27,7 +27,7 @@ def unsupported_parts(context: SiteContext, running: Mapping[str, str], chosen: 
     parts = {}
     for name, supported in enabled_addons(context.cluster).items():
         version = getattr(declared, name)
-        is_outdated = version != supported and not is_pinned(name, version, declared.kubernetes)
+        is_outdated = version != supported and not is_pinned(name, version)
         if name in chosen and is_outdated and running.get(name) == version:
             parts[name] = (version, supported)
     return parts
@@ -36,7 +36,8 @@ def unsupported_parts(context: SiteContext, running: Mapping[str, str], chosen: 
 def write_addon_versions(context: SiteContext, parts: Parts, note: Callable[[str], None]) -> None:
     """Names the new versions in cluster.yaml, so that the same command continues an interrupted upgrade."""
     file = context.site.overlay if context.site.lab else context.site.config
+    supported = supported_addons(releases().newest_platform)
     for name, (_, version) in parts.items():
-        if name in components() and components()[name].supported and getattr(context.declared, name) != version:
+        if name in supported and getattr(context.declared, name) != version:
             set_value(file, ("versions", name), version)
             note(f"cluster.yaml: versions.{name} is {version}")

@@ -26,6 +26,7 @@ from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.pinned_manifests import check_pinned
+from mlops_infra.app.site.running_values import known_values
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.app.upgrade.apply import Upgrade, Upgraded
 from mlops_infra.app.upgrade.availability import INGRESSES, PATIENCE, Polled, Targets, polling, settled, urls_of
@@ -148,10 +149,11 @@ def _write_site(copy: Site, bundle: Path, keys: Sequence[Any], start: str) -> Cl
     key_path(copy).touch(mode=0o600)
     key_path(copy).write_text("".join(f"{key}\n" for key in keys), "utf-8")
     set_value(copy.config, ("versions", "kubernetes"), start)
-    for name in ("copies", "schedule"):  # the copy cannot reach any destination, and would report that
-        with suppress(ConfigError):
-            remove_value(copy.config, ("backup", name))
-    cluster = load_cluster(copy.config, extra_check=check_pinned, strict=False).cluster
+    # The copy cannot reach any destination, and would report that.
+    with suppress(ConfigError):
+        remove_value(copy.config, ("backup", "copies"))
+    set_value(copy.config, ("backup", "schedule", "enabled"), value=False)
+    cluster = load_cluster(copy.config, extra_check=check_pinned, strict=False, running=known_values(copy)).cluster
     if cluster.lb.external:
         raise InfraError(
             f"The copy would have no load balancer: {cluster.lb.external} (lb.external) is outside cluster.yaml",

@@ -7,7 +7,7 @@ from datetime import date
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.addons import components, is_pinned, supported_addons
+from mlops_infra.model.releases.addons import components, supported_addons
 from mlops_infra.model.releases.data import addon_files, minor_of, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 
@@ -84,16 +84,11 @@ def _upgrade_step(cluster: Cluster, name: str) -> str:
     """What takes a component of this platform to its supported release."""
     addon = components()[name]
     kubernetes = cluster.versions.kubernetes
-    setting = f'`versions.{name}: "{addon.supported}"`'
     command = f"`mlops-infra upgrade apply {name.replace('_', '-')}`"
     if name not in supported_addons(kubernetes):
         minor = minor_of(addon.oldest_kubernetes)
-        return (
-            f"{addon.supported} needs Kubernetes {minor}: run `mlops-infra upgrade apply --to {minor}`, then {command}"
-        )
-    if is_pinned(name, getattr(cluster.versions, name), kubernetes):
-        return f"set {setting}, and on a running platform then run {command}"
-    return f"on a running platform run {command}, and for a new one set {setting}"
+        return f"{addon.default} needs Kubernetes {minor}: run `mlops-infra upgrade apply --to {minor}`, then {command}"
+    return f"on a running platform run {command}, and for a new one remove `versions.{name}`"
 
 
 def _kueue(version: str, today: date) -> Iterator[ConfigFinding]:

@@ -32,7 +32,7 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
     if ml.idle_gpus and seconds_of(ml.idle_gpus) < 60:
         yield ConfigFinding(("ml", "idle_gpus"), "GPUs are not measured that often", "write `1m` or more")
     for key, is_set in (("fair_between_people", ml.fair_between_people), ("idle_gpus", ml.idle_gpus)):
-        if is_set and not ml.queue:
+        if is_set and key in ml.model_fields_set and not ml.queue:
             yield ConfigFinding(
                 ("ml", key), f"`{key}` has no effect without the queue", "set `ml.queue: true`", warning=True
             )

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import date
 from functools import cache
 from typing import Any
 
-from mlops_infra.model.releases.data import addon_files, entries_up_to, parse_version, versions_with
+from mlops_infra.model.releases.data import addon_files, entries_up_to, parse_version, releases
 
-__all__ = ["PYTHON", "addon_images", "components", "is_pinned", "pinned_digests", "supported_addons", "traits"]
+__all__ = [
+    "PYTHON",
+    "addon_images",
+    "components",
+    "fitting_defaults",
+    "is_pinned",
+    "pinned_digests",
+    "supported_addons",
+    "traits",
+]
 
 PYTHON = "docker.io/library/python:3.13-slim"
 """The image that runs our own scripts in pods."""
@@ -22,8 +31,6 @@ class Component:
 
     default: str
     title: str = ""
-    supported: str = ""
-    formerly_supported: Sequence[str] = ()
     source: str = ""
     oldest_kubernetes: str = ""
     ends: Mapping[str, date] = field(default_factory=dict)
@@ -62,18 +69,31 @@ def pinned_digests() -> dict[str, str]:
     return {image: digest for one in addon_files().values() for image, digest in one.get("digests", {}).items()}
 
 
-def supported_addons(kubernetes: str) -> dict[str, str]:
-    """The supported release of each component that has one for this Kubernetes, and whose default is older."""
+def fitting_defaults(kubernetes: str) -> dict[str, str]:
+    """The default version of each component, without those that need a newer Kubernetes."""
     number = parse_version(kubernetes) or ()
     return {
-        name: one.supported
+        name: one.default
         for name, one in components().items()
-        if one.supported and number >= (parse_version(one.oldest_kubernetes) or ())
+        if number >= (parse_version(one.oldest_kubernetes) or ())
     }
 
 
-def is_pinned(name: str, version: str, kubernetes: str) -> bool:
-    """Whether a user chose this version of a component: it is no default, and no release of `init` wrote it."""
+def supported_addons(kubernetes: str) -> dict[str, str]:
+    """The versions that `upgrade apply addons` installs: the defaults that have moved, and do not follow Kubernetes."""
+    earlier = releases().earlier_defaults
+    _, *later_releases = releases().together.values()
+    following = {name for versions in later_releases for name in versions}
+    return {
+        name: version
+        for name, version in fitting_defaults(kubernetes).items()
+        if version != earlier.get(name, version) and name not in following
+    }
+
+
+def is_pinned(name: str, version: str) -> bool:
+    """Whether a user chose this version of a component: it never was a default, and is not known to do harm."""
     component = components()[name]
-    default = versions_with(kubernetes).get(name, component.default)
-    return version not in (default, component.supported, *component.formerly_supported)
+    # Every default has evidence, which stays when the default moves.
+    was_default = version in component.seen or version in component.named
+    return not was_default and not any(fix.harm for fix in releases().lacking(name, version))

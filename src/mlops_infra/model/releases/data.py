@@ -108,9 +108,9 @@ class Releases:
     upgrade_to: str
     """The newest minor release to which `upgrade apply` was run."""
     newest_platform: str
-    """The version for new files: the newest that every part supports."""
+    """The default version: the newest that every part supports."""
     together: Mapping[str, Mapping[str, str]]
-    """Versions of other components from a minor release of Kubernetes on, where they differ from the defaults."""
+    """Versions of other components that follow Kubernetes, by the minor release from which they are used."""
     earlier_defaults: Mapping[str, str]
     """The versions that releases 0.3 to 0.5 installed for a file that names none."""
     etcd: Mapping[str, str]
@@ -194,7 +194,7 @@ def releases() -> Releases:
 
 
 def versions_with(kubernetes: str) -> Mapping[str, str]:
-    """Versions of other components that were tested with this Kubernetes, where they differ from the defaults.
+    """Versions of other components that follow Kubernetes, as they were tested with this one.
 
     Empty for text that is not a version.
     """

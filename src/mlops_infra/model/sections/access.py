@@ -22,8 +22,7 @@ class Access(Section):
     root on its node, and so has the rights of an administrator."""
     confine_pods: bool | None = None
     """Whether the API refuses pods in these namespaces and those of the teams if they could run on a master that is not
-    for applications, or have a priority class of the system. Default: yes on a new platform; a running one stays as it
-    is."""
+    for applications, or have a priority class of the system. Default: yes, unless hosts are `adopted`."""
     confine_grants: bool = True
     """Whether viewers and operators without a team read only `operator_namespaces`. With `false` they read what an
     auditor does: all namespaces, the teams' pods and logs among them, and the log store."""

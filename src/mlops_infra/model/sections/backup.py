@@ -155,7 +155,7 @@ class CopyDestination(Section):
 class Schedule(Section):
     """Backups by a systemd timer on the masters, without the workstation. One healthy master makes each backup."""
 
-    enabled: bool = False
+    enabled: bool = True
     calendar: Calendar = "*-*-* 02:00:00"
     """The time in the format of OnCalendar (systemd.time(7)). A missed backup is made later."""
     delay: Delay = "15min"
@@ -165,7 +165,8 @@ class Schedule(Section):
 class Volumes(Section):
     """Backups of local-path volumes, with restic, to the destinations of `copies`."""
 
-    enabled: bool = False
+    enabled: bool = True
+    """Without effect while `copies` is empty."""
     claims: tuple[ClaimPattern, ...] = ()
     """The claims to back up, as `NAMESPACE/NAME`; `*` stands for any characters. Without this and `labels`: all but
     those of metrics and logs."""

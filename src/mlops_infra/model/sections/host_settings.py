@@ -27,6 +27,21 @@ from mlops_infra.model.sections.values import (
 
 __all__ = ["Containerd", "ExtraVolume", "HostSettings", "Kubeadm", "Kubelet"]
 
+_KUBELET_DEFAULTS = {
+    # Pods cannot take this from the operating system, the kubelet and containerd.
+    "systemReserved": {"cpu": "100m", "memory": "256Mi"},
+    "kubeReserved": {"cpu": "100m", "memory": "512Mi"},
+    # With the kubelet's 100Mi, a node without memory can stall instead of evicting a pod. The rest are the kubelet's
+    # own thresholds, which it drops when one is named.
+    "evictionHard": {
+        "memory.available": "500Mi",
+        "nodefs.available": "10%",
+        "nodefs.inodesFree": "5%",
+        "imagefs.available": "15%",
+        "imagefs.inodesFree": "5%",
+    },
+}
+
 
 class HostSettings(Section):
     swap: Literal["off", "keep"] = "off"
@@ -67,8 +82,8 @@ class HostSettings(Section):
 class Containerd(Section):
     config: Settings = Field(default_factory=dict)
     """Merged recursively into the generated config.toml (version 2); values given here take precedence."""
-    max_open_files: int | None = None
-    """`LimitNOFILE` of the systemd unit. All pods inherit it. Default: the package's value, which gives them
+    max_open_files: int | None = 1048576
+    """`LimitNOFILE` of the systemd unit. All pods inherit it. With `null` it is the package's value, which gives them
     1024 with containerd 2."""
     allow_signals: bool | None = None
     """Sets `kernel.apparmor_restrict_unprivileged_unconfined` to 0 on nodes whose kernel has it, until containerd is
@@ -78,12 +93,23 @@ class Containerd(Section):
 
 class Kubelet(Section):
     config: Settings = Field(default_factory=dict)
-    """Fields of KubeletConfiguration, merged recursively into the generated ones."""
+    """Fields of KubeletConfiguration, merged recursively into the generated ones. Four have a default, which a value
+    replaces as a whole and `null` removes: `systemReserved` (100m and 256Mi), `kubeReserved` (100m and 512Mi),
+    `evictionHard` (the kubelet's own, but 500Mi of memory) and, with the workbench and from Kubernetes 1.32 on,
+    `singleProcessOOMKill`."""
     extra_args: dict[FlagName, Text] = Field(default_factory=dict)
     """Command-line flags of the kubelet for settings that its configuration file does not support."""
-    protect_platform: bool = False
+    protect_platform: bool = True
     """True: the platform's own pods get the priority class `system-cluster-critical`. A kubelet that is short of memory
     or disk space then evicts only other pods, and the scheduler preempts other pods if no node has room for them."""
+
+    def with_defaults(self, *, kills_single_processes: bool) -> Kubelet:
+        """Returns these settings with the defaults of `config`, and without those of them that are `null`."""
+        # When a notebook's cell runs out of memory, only its kernel is killed then, and not the whole notebook.
+        defaults = {**_KUBELET_DEFAULTS, "singleProcessOOMKill": kills_single_processes or None}
+        merged = {**defaults, **self.config}
+        config = {name: value for name, value in merged.items() if value is not None or name not in defaults}
+        return self.model_copy(update={"config": config})
 
 
 class ExtraVolume(Section):

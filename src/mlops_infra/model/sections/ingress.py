@@ -24,7 +24,7 @@ class Tls(Section):
 class IngressController(Section):
     """Reachable at the node ports of `lb.ingress`, and at a LoadBalancer address if MetalLB has a pool."""
 
-    controller: Literal["nginx", "traefik", "none"] = "nginx"
+    controller: Literal["nginx", "traefik", "none"] = "traefik"
     """`nginx`: ingress-nginx, which no longer gets security fixes. `traefik`: supports the same Ingresses and most of
     their annotations. `none`: you install your own; a controller that this program installed is removed."""
     replicas: int = Field(default=2, ge=1)

@@ -13,7 +13,7 @@ __all__ = ["Logging"]
 
 
 class Logging(Section):
-    store: Literal["victorialogs", "opensearch", "elasticsearch", "none"] = "none"
+    store: Literal["victorialogs", "opensearch", "elasticsearch", "none"] = "victorialogs"
     """Where the logs of all pods and the journals of all hosts are kept. `opensearch` comes with Dashboards,
     `elasticsearch` with Kibana, both with Fluentd. With another value, the store that this program installed is removed
     with all lines."""

@@ -161,12 +161,12 @@ class Ml(Section):
     """Kueue: Jobs of operators and teams wait until all their pods fit."""
     shares: dict[NamespaceName, Annotated[int, Field(ge=1, le=1000)]] = Field(default_factory=dict)
     """The weights of these namespaces when Jobs of several wait. Default: 1 each."""
-    fair_between_people: bool = False
+    fair_between_people: bool = True
     """Within a namespace, the next free GPU goes to the person who has held the fewest lately, and `--priority` orders
-    only a person's own runs. It needs `queue`. `init` writes `true`."""
-    idle_gpus: Span | None = None
+    only a person's own runs. It needs `queue`."""
+    idle_gpus: Span | None = "2h"
     """A run or notebook whose GPUs have all been idle for this long is warned, and is stopped with its files saved if
-    somebody waits for them. At least `1m`; it needs `queue`. `init` writes `2h`. Without this key none is stopped."""
+    somebody waits for them. At least `1m`; it needs `queue`. With `null` none is stopped."""
     job_start_timeout: Span = "30m"
     """The time for a Job's pods to pull their images and run their init containers. Then the Job is queued again."""
     job_start_retries: Annotated[int, Field(ge=0, le=1000)] = 10
@@ -183,9 +183,8 @@ class Ml(Section):
     team_reserve: Annotated[int, Field(ge=0, le=50)] = 10
     """The percentage of the object store that a team leaves free for the other teams, once it has more than an equal
     share."""
-    quotas_count_artifacts: bool = False
-    """A team's `storage` limits its bucket and its artifacts in MLflow together, and so the results of its runs. `init`
-    writes `true`."""
+    quotas_count_artifacts: bool = True
+    """A team's `storage` limits its bucket and its artifacts in MLflow together, and so the results of its runs."""
     object_store_nodes: dict[QualifiedName, LabelValue] = Field(default_factory=dict)
     """The labels that a node must have to get an instance of Garage, such as `{disk: large}`. Default: any node."""
     database_volume: Size = "10Gi"

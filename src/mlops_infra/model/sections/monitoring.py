@@ -31,8 +31,8 @@ class Grafana(Section):
     user: LoginName = "admin"
     password: SecretSource = SecretSource(generate=True)
     """`mlops-infra monitoring password` prints it. After a change Grafana restarts automatically."""
-    volume: Size | None = None
-    """The size of a volume (`storage.class`) for dashboards and users that are made in its web page. Without one they
+    volume: Size | None = "1Gi"
+    """The size of a volume (`storage.class`) for dashboards and users that are made in its web page. With `null` they
     are lost with the pod."""
 
 
@@ -40,7 +40,7 @@ class Login(Section):
     """The login of Prometheus and Alertmanager."""
 
     enabled: bool | None = None
-    """Default: on if `ingress.domain` is set."""
+    """Default: on."""
     user: LoginName = "admin"
     password: SecretSource = SecretSource(generate=True)
     """`mlops-infra monitoring password` prints it."""
@@ -52,8 +52,9 @@ class Monitoring(Section):
     allow_from: tuple[Cidr, ...] = ()
     """Networks that may use the LoadBalancer addresses of Prometheus, Grafana and Alertmanager. Default:
     `network.node_cidr`, or only the hosts if it is not set. It does not restrict the node ports."""
-    replicas: int = Field(default=1, ge=1, le=2)
-    """2: a second Prometheus with its own volume and a standby Grafana, on other nodes than the first ones."""
+    replicas: int = Field(default=2, ge=1, le=2)
+    """2: a second Prometheus with its own volume and a standby Grafana, on other nodes than the first ones.
+    Without effect while only one node runs pods."""
     login: Login = Login()
     prometheus: Prometheus = Prometheus()
     grafana: Grafana = Grafana()

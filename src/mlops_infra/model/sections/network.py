@@ -21,7 +21,7 @@ class Network(Section):
     sites."""
     cni: Literal["flannel", "none"] = "flannel"
     """`none`: you install your own CNI plugin."""
-    backend: Literal["vxlan", "vxlan-direct", "host-gw"] = "vxlan"
+    backend: Literal["vxlan", "vxlan-direct", "host-gw"] = "vxlan-direct"
     """How Flannel carries packets between nodes. `vxlan`: in a tunnel. `vxlan-direct`: without it between nodes of one
     subnet. `host-gw`: never in a tunnel; all nodes must be in one subnet. The last two fail where the network drops
     packets with foreign addresses, as most clouds do."""

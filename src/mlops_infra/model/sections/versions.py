@@ -6,8 +6,8 @@ from typing import Annotated, Any
 
 from pydantic import model_validator
 
-from mlops_infra.model.releases.addons import components
-from mlops_infra.model.releases.data import versions_with
+from mlops_infra.model.releases.addons import components, fitting_defaults
+from mlops_infra.model.releases.data import releases, versions_with
 from mlops_infra.model.sections.base import Section
 from mlops_infra.model.sections.values import Version, example, matches
 
@@ -19,16 +19,16 @@ _DEFAULT = {name: one.default for name, one in components().items()}
 class Versions(Section):
     """Versions without a leading v. Those that are not set follow `kubernetes`: they were tested together.
 
-    Some defaults of add-ons are past their end of life. `init` and `upgrade apply addons` name supported ones."""
+    The defaults are for a new platform. A running one keeps its versions until `upgrade apply` changes them."""
 
-    kubernetes: Version = "1.31.4"
+    kubernetes: Version = releases().newest_platform
     """The version of kubeadm, kubelet, kubectl and the control plane."""
-    containerd: Version = "1.7.27"
-    """With Kubernetes 1.36 and later: 2.3.6."""
+    containerd: Version = versions_with(releases().newest_platform)["containerd"]
+    """Before Kubernetes 1.36: 1.7.27."""
     flannel: Version = _DEFAULT["flannel"]
-    """With Kubernetes 1.37 and later: 0.28.11."""
+    """Before Kubernetes 1.36: 0.26.7."""
     metallb: Version = _DEFAULT["metallb"]
-    """With Kubernetes 1.37 and later: 0.16.2."""
+    """Before Kubernetes 1.36: 0.14.8."""
     ingress_nginx: Version = _DEFAULT["ingress_nginx"]
     """The version of the NGINX ingress controller."""
     traefik: Version = _DEFAULT["traefik"]
@@ -36,6 +36,7 @@ class Versions(Section):
     local_path: Version = _DEFAULT["local_path"]
     """The version of local-path-provisioner."""
     metrics_server: Version = _DEFAULT["metrics_server"]
+    """Before Kubernetes 1.34: 0.7.2."""
     prometheus: Version = _DEFAULT["prometheus"]
     alertmanager: Version = _DEFAULT["alertmanager"]
     node_exporter: Version = _DEFAULT["node_exporter"]
@@ -60,7 +61,7 @@ class Versions(Section):
     mlflow: Version = _DEFAULT["mlflow"]
     """Used with `ml.tracking`. A new version migrates the database, which cannot be undone."""
     cloudnative_pg: Version = _DEFAULT["cloudnative_pg"]
-    """The version of the operator that runs PostgreSQL for the ML services."""
+    """The version of the operator that runs PostgreSQL for the ML services. Before Kubernetes 1.33: 1.30.2."""
     postgresql: Annotated[str, matches(r"17\.[0-9]+", "a release of PostgreSQL 17"), example("17.12")] = _DEFAULT[
         "postgresql"
     ]
@@ -79,13 +80,13 @@ class Versions(Section):
     def _follow(cls, given: Any) -> Any:
         if not isinstance(given, dict) or not isinstance(given.get("kubernetes"), str):
             return given
-        return {**versions_with(given["kubernetes"]), **given}
+        return {**tested_with(given["kubernetes"]), **given}
 
 
 def tested_with(kubernetes: str) -> dict[str, str]:
-    """The version of each other component that was tested with this Kubernetes."""
+    """The default version of each other component with this Kubernetes."""
     defaults = {name: field.default for name, field in Versions.model_fields.items() if name != "kubernetes"}
-    return {**defaults, **versions_with(kubernetes)}
+    return {**defaults, **versions_with(kubernetes), **fitting_defaults(kubernetes)}
 
 
 def following(versions: Any, kubernetes: str) -> dict[str, str]:
@@ -94,6 +95,6 @@ def following(versions: Any, kubernetes: str) -> dict[str, str]:
     `versions`: an object with attributes such as `containerd`. A version that differs from the tested one is pinned: it
     stays.
     """
-    now, then = tested_with(versions.kubernetes), tested_with(kubernetes)
-    changed = {name: then[name] for name in then if then[name] != now[name] == getattr(versions, name)}
+    now, then = versions_with(versions.kubernetes), versions_with(kubernetes)
+    changed = {name: then[name] for name in then if then[name] != now.get(name) == getattr(versions, name)}
     return {"kubernetes": kubernetes, **changed}
