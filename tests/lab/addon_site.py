@@ -27,6 +27,7 @@ hosts:
     - {name: worker-2, address: 10.119.31.13}
 metallb: {enabled: false}
 ingress: {controller: none}
+security: {allow_from: [10.119.31.1/32]}
 monitoring: {alert_delay: 0.01, prometheus: {scrape_interval: 5s}}
 """
 _REPOSITORY = f"""

@@ -87,6 +87,8 @@ def seven_hosts(tmp_path_factory: pytest.TempPathFactory, request: pytest.Fixtur
     config.write_text((ROOT / "cluster.yaml").read_text())
     for keys, value in _SWITCHED_ON_BY_TESTS.items():
         set_value(config, keys, value)
+    # Without a login, the firewall closes the node port of Prometheus to all but these.
+    set_value(config, ("security", "allow_from"), ["10.110.190.1/32"])
     lab = PlatformLab(config)
     lab.run("lab", "down")
     try:

@@ -33,6 +33,7 @@ hosts:
 ingress: {controller: none}
 metallb: {enabled: false}
 metrics: {enabled: false}
+security: {allow_from: [10.119.8.1/32]}
 monitoring:
   prometheus: {scrape_interval: 10s}
 """

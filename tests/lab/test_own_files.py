@@ -30,6 +30,7 @@ network: {{node_cidr: 10.110.190.0/24}}
 metallb: {{pool: [.100-.110]}}
 ingress: {{controller: none}}
 metrics: {{enabled: false}}
+security: {{allow_from: [10.110.190.1/32]}}
 monitoring:
   alert_delay: 0.05
   prometheus: {{scrape_interval: 5s, volume: 1.5Gi, retention: 1d12h}}

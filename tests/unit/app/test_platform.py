@@ -31,12 +31,12 @@ from mlops_infra.core import (
     Step,
     StepId,
 )
-from mlops_infra.engine.observation import Observation
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.kubeadm import kubeadm_init
 from mlops_infra.phases.preflight.checks import PreflightFinding
-from reference_platform import pinned_text
+from reference_platform import pinned_text, runs_as_reference
 
 FILE = Path("cluster.yaml")
 PHASES = (
@@ -143,6 +143,8 @@ def proposed(
     monkeypatch.setattr(module, "install_phases", phases)
     config = tmp_path / "cluster.yaml"
     config.write_text(pinned_text(SITE))
+    if facts.value(ADMIN_KUBECONFIG):
+        runs_as_reference(config)
     transport: Any = SimpleNamespace()
     asked = Request(config, phases=frozenset({"workers"}))
     return Platform(open_site(config, lab=False), asked, transport).plan()

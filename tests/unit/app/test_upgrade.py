@@ -104,7 +104,9 @@ def test_only_an_upgrade_brings_a_newer_version_of_what_runs(config: Path) -> No
     running, (kept,), _ = as_running(context, Observation({}, seen))
     assert running.cluster.versions.metrics_server == "0.7.1"
     assert kept.remedy == "mlops-infra upgrade apply metrics-server"
-    assert as_running(context, Observation({}, seen), {"metrics_server"}) == (context, (), ())
+    # The file names no Grafana, so the newer one stays.
+    upgrading = as_running(context, Observation({}, seen), {"metrics_server"})
+    assert upgrading == (context.with_version("grafana", "11.3.0"), (), ())
 
 
 def test_components_are_chosen_by_name() -> None:

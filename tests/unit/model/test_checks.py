@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from mlops_infra.model.checks import versions as checks_version
 from mlops_infra.model.load import Loaded, load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
+from mlops_infra.model.omitted import earlier_defaults
 from mlops_infra.model.releases.addons import supported_addons
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.sections.ranges import Range
@@ -294,10 +295,13 @@ def test_old_add_ons_give_one_warning_where_they_are_enabled(named: dict[str, st
 
 
 def test_old_versions_give_warnings_with_missing_fixes() -> None:
-    found = warnings(document())
+    omitting = json.loads(document())
+    del omitting["versions"]
+    loaded = load_text(json.dumps(omitting), Path("cluster.yaml"), today=TODAY, running=earlier_defaults({}))
+    found = "\n".join(map(str, loaded.warnings))
     assert "Kubernetes 1.31 reached its end of life on 2025-11-11" in found
     assert "1.31.4 lacks the fixes of CVE-2025-0426, CVE-2025-5187, CVE-2025-13281" in found
-    assert "cluster.yaml: Kubernetes" in found, "a default has no line"
+    assert "cluster.yaml: Kubernetes" in found, "an omitted key has no line"
 
 
 @pytest.mark.parametrize(

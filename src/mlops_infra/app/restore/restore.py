@@ -58,7 +58,7 @@ from mlops_infra.transport import Session, Transport
 
 __all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of", "plan_restore", "volumes_on_nodes"]
 
-BARE_PHASES = frozenset({"hosts", "runtime", "lb", "masters", "restic"})
+BARE_PHASES = frozenset({"hosts", "firewall", "firewall-kept", "runtime", "lb", "masters", "restic"})
 """What `up` installs on bare hosts before a cluster can be restored to them."""
 _ENCRYPTS = "security.encrypt_secrets"
 
