@@ -49,7 +49,7 @@ def test_validate_knows_which_manifests_are_pinned_for_what_is_installed(
 ) -> None:
     hosts = "{masters: [{name: m, address: 10.0.0.1}], workers: [{name: w, address: 10.0.0.2}]}"
     text = f"name: d\nssh: {{user: a}}\nhosts: {hosts}\nlb: {{api_port: 0}}\n"
-    text += "versions: {flannel: 0.26.6, metallb: 9.9.9, ingress_nginx: 1.12.1}\n"
+    text += "versions: {flannel: 0.26.6, metallb: 9.9.9, ingress_nginx: 1.12.1}\ningress: {controller: nginx}\n"
     (here / "cluster.yaml").write_text(text)
     assert run(["validate"]) == 5
     err = capsys.readouterr().err

@@ -30,7 +30,7 @@ def written(here):
 def test_without_a_destination_only_the_backups_that_happen_are_enabled(here):
     assert run(INIT) == 0
     cluster = written(here)
-    assert cluster.backup.schedule.enabled and cluster.dumps_ml_database and not cluster.backup.volumes.enabled
+    assert cluster.backup.schedule.enabled and cluster.dumps_ml_database and not cluster.backup.saves_volumes
 
 
 @pytest.mark.parametrize(

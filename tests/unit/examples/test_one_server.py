@@ -97,7 +97,7 @@ def test_another_cluster_of_the_user_is_never_the_target(run_with, monkeypatch):
 def test_the_tool_accepts_the_file_with_a_gpu_a_proxy_and_settings(tmp_path, monkeypatch):
     monkeypatch.setattr(prove, "output_of", lambda *command: "NVIDIA L4, 580.95.05\n")
     (tmp_path / "venv").symlink_to(sys.prefix)
-    words = [f"--folder={tmp_path}", "--proxy=http://proxy.example.com:3128", "--set=kubelet={config: {maxPods: 99}}"]
+    words = [f"--folder={tmp_path}", "--proxy=http://proxy.example.com:3128", "--set=ingress={replicas: 1}"]
     proof = prove.Proof(prove.parse_options(words), ADDRESS)
     proof.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "id_ed25519")
     proof.configure()
@@ -105,7 +105,7 @@ def test_the_tool_accepts_the_file_with_a_gpu_a_proxy_and_settings(tmp_path, mon
     (master,) = written["hosts"]["masters"]
     assert master.items() >= {"name": "gpu-1", "address": ADDRESS, "gpu": "nvidia"}.items()
     assert written["host"]["http_proxy"] == "http://proxy.example.com:3128"
-    assert {"maxPods", "evictionHard"} <= written["kubelet"]["config"].keys()
+    assert written["ingress"] == {"domain": "ml.example.test", "replicas": 1}
     assert proof.environment()["no_proxy"].endswith(f"{ADDRESS},.ml.example.test")
 
 
