@@ -14,6 +14,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(3600),
     pytest.mark.covers(
+        "addons/ml/programs/keeper/users_pods.py",
         "pod/jobs/objects.py",
         "pod/saving/rescue.py",
         "pod/saving/peers.py",

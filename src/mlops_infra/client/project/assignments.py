@@ -43,7 +43,7 @@ def conceal_values(arguments: Sequence[str]) -> Concealed:
         concealed.arguments = ["sh", "-c", f'exec env {" ".join(references)} "$@"', "sh", *rest[len(words) :]]
     elif program.rpartition("/")[2] in SHELLS and len(rest) > 1 and re.fullmatch(r"-[a-z]*c", rest[0]):
         line = rest[1]
-        parts = []
+        parts: list[str] = []
         position = 0
         for token in _literal_assignments(line):
             (value,) = shlex.split(token[0].partition("=")[2])

@@ -1,0 +1,57 @@
+"""What the login of a node keeper opens in MLflow, and that the results of a run are saved with it."""
+
+import base64
+import json
+import shlex
+
+import pytest
+
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/ml/programs/server/node_keepers.py",
+        "addons/ml/programs/server/saving_requests.py",
+        "addons/ml/programs/keeper/users_pods.py",
+        "client/project/assignments.py",
+        "client/runs/credentials.py",
+        "pod/jobs/variables.py",
+    ),
+    pytest.mark.independent,
+]
+
+STATUSES = """
+import json, sys, requests
+login, paths = map(json.loads, sys.argv[1:])
+auth = login["MLFLOW_TRACKING_USERNAME"], login["MLFLOW_TRACKING_PASSWORD"]
+print([requests.get(f"http://localhost:5000/api/2.0/{path}", auth=auth).status_code for path in paths])
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(one_node):
+    return one_node
+
+
+def test_it_saves_a_run_and_reads_neither_its_variables_nor_its_recipe(lab, ada):
+    script = "printenv HF_TOKEN A >outputs/seen"
+    first = ada.json("run", "-e", "HF_TOKEN=marked-token", "--", "A=marked-a", "sh", "-c", script)
+    again = ada.json("run", "--again", first["id"])
+    assert "marked-" not in lab.kubectl("-n apps get pods,jobs,configmaps -o json")
+    record = ada.tracked(again["run"])
+    assert "marked-" not in json.dumps(record)
+    ada("pull", again["id"], "--to", "pulled")
+    assert (ada.folder / "pulled/seen").read_text() == "marked-token\nmarked-a\n"
+
+    artifacts = record["info"]["artifact_uri"].removeprefix("mlflow-artifacts:/")
+    expected = {
+        f"mlflow-artifacts/artifacts?path={artifacts}/snapshots": 200,
+        f"mlflow-artifacts/artifacts/{artifacts}/mlops.json": 403,
+        "mlflow-artifacts/artifacts": 403,
+        f"mlflow/runs/get?run_id={again['run']}": 403,
+    }
+    login = base64.b64decode(lab.kubectl("-n mlops-ml get secret node-keeper -o jsonpath={.data.apps}")).decode()
+    command = shlex.join(["python", "-c", STATUSES, login, json.dumps(list(expected))])
+    assert json.loads(lab.kubectl(f"-n mlops-ml exec deployment/mlflow -- {command}")) == list(expected.values())
+    assert "json" in json.loads(lab.kubectl("-n mlops-ml get configmap needed-images -o json"))["data"]
