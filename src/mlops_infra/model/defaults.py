@@ -54,7 +54,7 @@ ARRIVING: tuple[Arriving, ...] = (
     Arriving(
         "access.confine_grants",
         "viewers and operators without a team no longer read other namespaces than the operators', nor the log store; "
-        "on a platform with teams they need the `mlops` of this release",
+        "on a platform with teams they need the `mlops` of this release, and `mlops renew` for schedules that call it",
     ),
     Arriving(
         "access.confine_pods",
