@@ -86,7 +86,7 @@ ARRIVING: tuple[Arriving, ...] = (
     Arriving("backup.schedule.enabled", "the masters back up etcd every night"),
     Arriving(
         "backup.volumes.enabled",
-        "volumes are backed up to the destinations of `backup.copies`, whose keys the nodes get",
+        "volumes, and a dump of any ML stores, are backed up to `backup.copies`, whose keys the nodes get",
         applies=lambda cluster: cluster.backup.saves_volumes and cluster.storage.is_ours,
     ),
 )

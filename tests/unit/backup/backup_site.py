@@ -18,6 +18,7 @@ from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.facts import scripted
 from mlops_infra.transport.errors import TransportError
 from mlops_infra.transport.session import Reply
+from reference_platform import pinned_text
 
 CA = hashlib.sha256(b"the CA").hexdigest()
 CLUSTER = """
@@ -34,7 +35,7 @@ hosts:
 
 def open_demo(tmp_path: Path, more: str = "") -> SiteContext:
     config = tmp_path / "cluster.yaml"
-    config.write_text(CLUSTER + more)
+    config.write_text(pinned_text(CLUSTER + more))
     return open_site(config)
 
 

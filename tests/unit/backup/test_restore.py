@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import subprocess
 from collections.abc import Callable
 from dataclasses import replace
@@ -11,7 +12,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from backup_site import CA, bundle_tar, open_demo, snapshot, status
+from backup_site import CA, CLUSTER, bundle_tar, open_demo, snapshot, status
 
 from mlops_infra.app.backup.bundle import BundleError
 from mlops_infra.app.backup.create import StepTimer
@@ -28,9 +29,11 @@ from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.core import ABSENT, CommandFact, Facts, OperationState, Stat, StatFact
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.model.omitted import earlier_defaults
 from mlops_infra.model.site import Site
 from mlops_infra.operations.restore import STATE, Restore
 from mlops_infra.phases.foreign_work import foreign_work_probe
+from mlops_infra.phases.record import VALUES_COPY
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.transport import FakeSession, local_shell
 from mlops_infra.transport.errors import TimedOut
@@ -240,6 +243,32 @@ def test_a_bundle_of_another_version_is_refused(context: SiteContext, hosts: Hos
     tar = bundle_tar(versions={"kubelet": "Kubernetes v1.30.8"})
     with pytest.raises(BundleError, match=r"is of Kubernetes 1\.30, and cluster.yaml says 1\.31"):
         planned(context, hosts, tar)
+
+
+def omitting_defaults(tmp_path, more=""):
+    (tmp_path / "cluster.yaml").write_text(CLUSTER + WORKERS + more)
+    return open_site(tmp_path / "cluster.yaml")
+
+
+@pytest.mark.parametrize(("recorded", "controller"), [({}, "nginx"), ({"ingress.controller": "traefik"}, "traefik")])
+def test_bare_hosts_get_the_platform_of_the_bundle(tmp_path, hosts, recorded, controller):
+    hosts.said = dict.fromkeys(hosts.said, BARE)
+    files = {"etcd/snapshot.db": snapshot(), **SHARED, **OWN}
+    if recorded:
+        files[f"hosts/m2{VALUES_COPY}"] = json.dumps(earlier_defaults({}) | recorded).encode()
+    context = omitting_defaults(tmp_path)
+    assert context.cluster.versions.kubernetes == "1.36.7"
+    cluster = context.with_running(planned(context, hosts, bundle_tar(files)).values).cluster
+    assert (cluster.versions.kubernetes, cluster.ingress.controller) == ("1.31.4", controller)
+    assert not cluster.encrypts_secrets
+
+
+def test_no_backups_of_volumes_are_expected_of_a_platform_that_made_none(tmp_path, hosts):
+    copies = "backup:\n  copies: [{name: nas, folder: {path: /mnt/nas}}]\n"
+    assert not planned(omitting_defaults(tmp_path, copies), hosts).has_volumes
+    assert planned(omitting_defaults(tmp_path, copies + "  volumes: {enabled: true}\n"), hosts).has_volumes
+    since_then = omitting_defaults(tmp_path, copies).with_running({"backup.volumes.enabled": True})
+    assert planned(since_then, hosts).has_volumes
 
 
 def test_a_bundle_of_a_later_format_is_refused(context, hosts):

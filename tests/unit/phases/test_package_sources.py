@@ -12,6 +12,7 @@ from mlops_infra.app.site import signing_keys
 from mlops_infra.app.site.context import open_site
 from mlops_infra.phases.host.distribution import kubernetes_key
 from openpgp_writer import Signer
+from reference_platform import pinned_text
 
 SIGNER = Signer()
 PAST = datetime(2024, 11, 2, tzinfo=UTC)
@@ -35,7 +36,7 @@ def _offline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def warnings(tmp_path: Path, rest: str) -> list[str]:
     config = tmp_path / "cluster.yaml"
-    config.write_text(SITE + rest)
+    config.write_text(pinned_text(SITE + rest))
     found = (f"{w.path}: {w.message} ({w.hint})" for w in open_site(config).warnings)
     return [text for text in found if "apt" in text]
 

@@ -50,7 +50,7 @@ from mlops_infra.engine.result import RunResult
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
-from mlops_infra.model.omitted import Values
+from mlops_infra.model.omitted import Values, is_omitted
 from mlops_infra.operations.restore import STATE, Master, Restore, emptied_command
 from mlops_infra.phases.kubeadm.config import init_yaml
 from mlops_infra.phases.programs import restore_phases
@@ -60,7 +60,7 @@ __all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of"
 
 BARE_PHASES = frozenset({"hosts", "firewall", "firewall-kept", "runtime", "lb", "masters", "restic"})
 """What `up` installs on bare hosts before a cluster can be restored to them."""
-_ENCRYPTS = "security.encrypt_secrets"
+_SAVES_VOLUMES = "backup.volumes.enabled"
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,10 +130,7 @@ def plan_restore(
     of_master = {f"hosts/{manifest.host}{name}": name for name in ENCRYPTION_PATHS}
     format_file = f"hosts/{manifest.host}{FORMAT_FILE.path}"
     read = extract(path, keys, lambda name: name in (KEYS, format_file, *of_master, *value_files(manifest)))
-    values = dict(bundled_values(manifest, read, context.site.config.read_text("utf-8-sig")))
-    if context.running.get(_ENCRYPTS):
-        # Masters that have begun to encrypt cannot go back.
-        values[_ENCRYPTS] = True
+    values = _restored_values(context, bundled_values(manifest, read, context.site.config.read_text("utf-8-sig")))
     context = context.with_running(values)
     cluster = context.cluster
     check_versions(manifest, cluster, str(path))
@@ -160,8 +157,23 @@ def plan_restore(
         path, digest, manifest, token or new_token(), token is not None, replaced, tuple(masters), rebuilt,
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
         _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
-        cluster.backup.saves_volumes, _endpoints_in(listed or b""), values,
+        _has_saved_volumes(context), _endpoints_in(listed or b""), values,
     )  # fmt: skip
+
+
+def _restored_values(context: SiteContext, bundled: Values) -> Values:
+    """Returns the bundle's values, with what has begun since then and outlasts a restore.
+
+    Masters that encrypt cannot go back, and later backups of volumes are better than none.
+    """
+    begun = {key: True for key in ("security.encrypt_secrets", _SAVES_VOLUMES) if context.running.get(key)}
+    return {**bundled, **begun}
+
+
+def _has_saved_volumes(context: SiteContext) -> bool:
+    """Whether volumes have backups. They have none if only the default of a later release switches them on."""
+    was_on = context.running.get(_SAVES_VOLUMES) or not is_omitted(context.document, _SAVES_VOLUMES)
+    return context.cluster.backup.saves_volumes and bool(was_on)
 
 
 def _endpoints_in(keys: bytes) -> tuple[str, ...]:
