@@ -73,7 +73,7 @@ ARRIVING: tuple[Arriving, ...] = (
     ),
     Arriving(
         "monitoring.grafana.volume",
-        "Grafana keeps its dashboards and users on a volume",
+        "Grafana restarts with a volume for dashboards and users, so export those that were made by hand until now",
         declined_by=None,
         applies=lambda cluster: cluster.has_monitoring and bool(cluster.storage.claimed),
     ),

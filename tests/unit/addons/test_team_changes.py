@@ -125,15 +125,13 @@ def test_a_team_needs_pod_security(labels, record, severities):
     assert [found.severity for found in access_findings(cluster(teams=VISION), api)] == severities
 
 
-@pytest.mark.parametrize(
-    ("setting", "role", "is_created", "warns"),
-    [(None, ABSENT, True, False), (None, {}, False, True), (True, {}, True, False), (False, ABSENT, False, False)],
-)
-def test_a_running_platform_gets_the_policy_for_pods_only_with_the_setting(setting, role, is_created, warns):
+@pytest.mark.parametrize(("setting", "is_created"), [(None, True), (True, True), (False, False)])
+def test_a_running_platform_gets_the_policy_for_pods_unless_it_declines(setting, is_created):
     made = cluster(access={"confine_pods": setting})
     resource = user_pods_policy(made)
-    api = Facts(dict.fromkeys(resource.probes(), ABSENT) | {ROLE: role, POLICY: ABSENT})
-    assert (resource.diff(api) is not None, any(access_findings(made, api))) == (is_created, warns)
+    api = Facts(dict.fromkeys(resource.probes(), ABSENT) | {ROLE: {}, POLICY: ABSENT})
+    assert (resource.diff(api) is not None) == is_created
+    assert not any(access_findings(made, api))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from backup_site import CA, bundle_tar, open_demo
+from backup_site import CA, CLUSTER, bundle_tar, open_demo
 
 from mlops_infra.app.backup import copies
 from mlops_infra.app.backup.age_question import ask_about_age
@@ -254,6 +254,7 @@ def test_older_names_are_pruned_where_their_manifest_shows_this_ca(context, tran
 
 @pytest.mark.parametrize(("error", "answer"), [(None, True), (Declined(), False), (UsageError("no terminal"), None)])
 def test_what_keep_days_means_is_asked_once(context, error, answer):
+    context.site.config.write_text(CLUSTER + "backup:\n  keep_days: 30\n")
     person, before = Mock(agreed_before=False, confirm=Mock(side_effect=error)), context.site.config.read_text()
     ask_about_age(request := Request(context.site.config), Mock(agreed_before=True))
     assert context.site.config.read_text() == before, "--yes does not answer it"

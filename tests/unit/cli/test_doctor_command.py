@@ -33,6 +33,7 @@ from mlops_infra.model.site import Site
 from mlops_infra.testing import FakeTransport
 from mlops_infra.transport import Reply
 from mlops_infra.transport.errors import Refused
+from reference_platform import pinned_text
 
 BEGIN_KEY = "-----BEGIN EC PRIVATE KEY-----\nabc\n-----END EC PRIVATE KEY-----"
 SICK = Diagnosed("cri.up", Severity.ERROR, "m2", Finding("containerd is stopped", BEGIN_KEY, "why", "do it"))
@@ -246,7 +247,7 @@ def test_logs_are_printed_or_missing_ones_reported(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     hosts = "{masters: [{name: m1, address: 10.0.0.1}], workers: [{name: w1, address: 10.0.0.2}]}"
-    Path("cluster.yaml").write_text(f"name: c\nssh: {{user: u}}\nhosts: {hosts}\n")
+    Path("cluster.yaml").write_text(pinned_text(f"name: c\nssh: {{user: u}}\nhosts: {hosts}\n"))
     said = "2026-11-23T12:00:01.000001+0100 m1 kubelet[77]: started\n"
     transport = FakeTransport(
         {"m1": lambda command, _: Reply(0, said.encode() if "kubelet" in command else b"", "")},
