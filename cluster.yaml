@@ -22,6 +22,7 @@ versions:                         # reference
   kubernetes: "1.31.4"
   containerd: "1.7.27"
   flannel: "0.26.7"
+  kube_router: "2.12.1"
   metallb: "0.14.8"
   ingress_nginx: "1.11.5"
   traefik: "3.7.13"               # used with ingress.controller: traefik
@@ -80,6 +81,7 @@ network:
   service_cidr: 10.96.0.0/16      # kubeadm's default, a /12, would contain 10.110.190.0/24
   cni: flannel                    # flannel | none
   backend: vxlan                  # reference; vxlan-direct, the default, and host-gw avoid the tunnel
+  # policies: true                # teams' pods are closed to each other; default: yes, unless the plan says why not
   # interface: eth0               # default: the interface with the address of the node
   dns_domain: cluster.local
 

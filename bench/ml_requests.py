@@ -85,7 +85,11 @@ def endpoints(*names: str) -> dict[str, float]:
     return medians({name: http.client.HTTPSConnection(MLFLOW.replace("mlflow", name), context=TRUST) for name in names})
 
 
-def medians(ways: dict[str, http.client.HTTPConnection]) -> dict[str, float]:
+def new_connections(name: str) -> dict[str, float]:
+    return medians({name: http.client.HTTPSConnection(MLFLOW.replace("mlflow", name), context=TRUST)}, reconnects=True)
+
+
+def medians(ways: dict[str, http.client.HTTPConnection], *, reconnects: bool = False) -> dict[str, float]:
     """In milliseconds, of requests in turns."""
     times: dict[str, list[float]] = {name: [] for name in ways}
     for _ in range(1000):
@@ -93,6 +97,8 @@ def medians(ways: dict[str, http.client.HTTPConnection]) -> dict[str, float]:
             began = time.perf_counter()
             assert predicts(connection, os.environ.get("KEY", ""))
             times[name].append(time.perf_counter() - began)
+            if reconnects:
+                connection.close()
     return {name: 1000 * median(found) for name, found in times.items()}
 
 

@@ -91,6 +91,7 @@ nav:
           - how-to/audit-log.md
           - how-to/encryption.md
           - how-to/firewall.md
+          - how-to/network-policies.md
       - Configure:
           - how-to/monitoring.md
           - how-to/logs.md

@@ -31,6 +31,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "containerd": ("github.com/containerd/containerd", "github.com/containerd/containerd/v2"),
     "flannel": ("github.com/flannel-io/flannel",),
     "metallb": ("go.universe.tf/metallb",),
+    "kube_router": ("github.com/cloudnativelabs/kube-router/v2",),
     "traefik": ("github.com/traefik/traefik/v3",),
     "local_path": ("github.com/rancher/local-path-provisioner",),
     "metrics_server": ("sigs.k8s.io/metrics-server",),

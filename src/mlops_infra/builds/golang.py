@@ -90,6 +90,10 @@ class GoProgram:
     """Modules of the same release that a module proxy may lack: the highest lower patch release is used then."""
     left_out: tuple[str, ...] = ()
     """Packages of this module (paths below it) that it only registers, such as plugins, and that are not built in."""
+    edits: tuple[tuple[str, str, str], ...] = ()
+    """Changes of its source: the path of a file in the module, a pattern, and the text that replaces it."""
+    required_go: tuple[int, int, int] = OLDEST_GO
+    """The Go that its go.mod names before the edits. An older one does not download the module."""
     cgo: bool = False
     """It is linked with the C library, and with functions that it finds only while it runs."""
     kubernetes: str = ""
@@ -108,6 +112,7 @@ class GoProgram:
             "own": self.own,
             "replaced": self.replaced,
             "left_out": self.left_out,
+            **({"edits": self.edits} if self.edits else {}),
             "go": toolchain.version,
         }
 
@@ -182,6 +187,9 @@ def build(
     def make(into: Path) -> None:
         say(f"building {program.name} {program.version}")
         shared = libraries_of(program.kubernetes, cache, toolchain) if program.kubernetes else libraries
+        source = into / ".source"
+        if program.left_out or program.edits:
+            _copy_source(program, find_go(cache, say, program.required_go), source)
         try:
             _compile(program, toolchain, into, shared, compiled)
         except MirrorError:
@@ -189,6 +197,7 @@ def build(
                 raise
             say(f"{program.name} {program.version} cannot be built with the libraries of Kubernetes: using its own")
             _compile(program, toolchain, into, {}, compiled)
+        shutil.rmtree(source, ignore_errors=True)
 
     return cache.product(program.name, recipe, make)
 
@@ -204,9 +213,8 @@ def _compile(
     }
     chosen |= {name: _nearest(name, program.version.removeprefix("v"), toolchain, work) for name in program.alike}
     pins = "".join(f"\t{name} => {name} {version}\n" for name, version in {**chosen, **program.replaced}.items())
-    if program.left_out:
-        _copy_without_plugins(program, toolchain, work)
-        pins += f"\t{program.module} => ./source\n"
+    if program.left_out or program.edits:
+        pins += f"\t{program.module} => ../.source\n"
     (work / "go.mod").write_text(
         f"module lab/{program.name}\n\ngo 1.26\n\nrequire {program.module} {program.version}\n\nreplace (\n{pins})\n"
     )
@@ -223,11 +231,11 @@ def _compile(
     shutil.rmtree(work)
 
 
-def _copy_without_plugins(program: GoProgram, toolchain: Toolchain, work: Path) -> None:
-    """Copies the module to `source`, without the imports that register the plugins to leave out."""
-    probe = work / "probe"
+def _copy_source(program: GoProgram, toolchain: Toolchain, copy: Path) -> None:
+    """Copies the module with its edits, and without the imports that register the plugins to leave out."""
+    probe = copy.with_name(".probe")
     probe.mkdir()
-    original, copy = toolchain.module(program.module, program.version, probe), work / "source"
+    original = toolchain.module(program.module, program.version, probe)
     shutil.rmtree(probe)
     # Files in Go's cache are read-only.
     shutil.copytree(original, copy, ignore=shutil.ignore_patterns("*_test.go"), copy_function=shutil.copyfile)
@@ -238,6 +246,8 @@ def _copy_without_plugins(program: GoProgram, toolchain: Toolchain, work: Path) 
         text = path.read_text()
         if (kept := re.sub(rf'^\t_ "({names})"\n', "", text, flags=re.MULTILINE)) != text:
             path.write_text(kept)
+    for name, pattern, replacement in program.edits:
+        (copy / name).write_text(re.sub(pattern, replacement, (copy / name).read_text()))
 
 
 def _default_name(package: str) -> str:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from importlib.resources import as_file, files
 from pathlib import Path
 
 from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.base_image import base_layer, base_root
 from mlops_infra.builds.components import CONTROL_PLANE, flannel
 from mlops_infra.builds.golang import Toolchain
 from mlops_infra.builds.ingress import ingress_image
@@ -16,10 +16,9 @@ from mlops_infra.builds.official import like_official, official
 from mlops_infra.builds.python_image import python_image
 from mlops_infra.builds.recipes import recipes
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
-from mlops_infra.mirror.debian import BASE_CODENAME, base_packages
-from mlops_infra.mirror.oci import Image, Layer, LayerFile, files_below, layer_of_files
+from mlops_infra.mirror.oci import Image, Layer, LayerFile, layer_of_files
 from mlops_infra.mirror.programs import run
-from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.mirror.progress import Say
 from mlops_infra.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.addons import addon_images
 
@@ -47,7 +46,7 @@ class ImageMaker:
         if "kubernetes" in plan.components:
             yield self._pause(toolchain)
             for name in CONTROL_PLANE:
-                below = self.base() if name == "kube-proxy" else self._loader()
+                below = base_layer(self._cache, self._say) if name == "kube-proxy" else self._loader()
                 where = f"{k8s}/{name}:v{versions.kubernetes}"
                 yield self._image(where, "kubernetes", {name: f"/usr/local/bin/{name}"}, below)
         if "etcd" in plan.components:
@@ -56,7 +55,12 @@ class ImageMaker:
             yield self._image(f"{k8s}/coredns/coredns:v{versions.coredns}", "coredns", {"coredns": "/coredns"})
         if "flannel" in plan.components:
             programs = {name: f"/opt/bin/{name}" for name in flannel(versions.flannel).commands}
-            yield self._image(f"ghcr.io/flannel-io/flannel:v{versions.flannel}", "flannel", programs, self.base())
+            yield self._image(
+                f"ghcr.io/flannel-io/flannel:v{versions.flannel}",
+                "flannel",
+                programs,
+                base_layer(self._cache, self._say),
+            )
             yield self._flannel_cni()
         if "metallb" in plan.components:
             for part in ("controller", "speaker"):
@@ -90,7 +94,7 @@ class ImageMaker:
 
     def _loader(self) -> Layer:
         """The loader of libc: from 1.33 on conda-forge links the programs of Kubernetes so that they need it."""
-        library = self._base_root() / f"usr/lib/x86_64-linux-gnu/{LOADER.name}"
+        library = base_root(self._cache, self._say) / f"usr/lib/x86_64-linux-gnu/{LOADER.name}"
         return layer_of_files([LayerFile(library, str(LOADER))], self._cache, "loader")
 
     def _etcd(self) -> Image:
@@ -126,35 +130,3 @@ class ImageMaker:
         home = self._cache.product("pause", recipe, make)
         layer = layer_of_files([LayerFile(home / "pause", "/pause")], self._cache, "pause")
         return Image(reference, (layer,))
-
-    def base(self) -> Layer:
-        """The base layer: iptables, ip and conntrack, which kube-proxy and Flannel call."""
-        return layer_of_files(files_below(self._base_root()), self._cache, "base")
-
-    def _base_root(self) -> Path:
-        debs = base_packages(self._cache, self._say)
-        recipe: Recipe = {"kind": "base", "debs": {deb.name: sha256_file(deb) for deb in sorted(debs.glob("*.deb"))}}
-
-        def make(into: Path) -> None:
-            self._say(f"base image from Debian {BASE_CODENAME}'s iptables, iproute2 and conntrack")
-            root = into / "root"
-            for name in ("bin", "sbin", "lib", "lib64"):
-                (root / "usr" / name).mkdir(parents=True, exist_ok=True)
-                (root / name).symlink_to(f"usr/{name}")
-            for deb in sorted(debs.glob("*.deb")):
-                run(["dpkg-deb", "-x", deb, root], what=f"unpack {deb.name}")
-            shutil.rmtree(root / "usr" / "share", ignore_errors=True)
-            _choose_nft(root / "usr" / "sbin")
-
-        return self._cache.product("base", recipe, make) / "root"
-
-
-def _choose_nft(sbin: Path) -> None:
-    """Selects the nft variant of iptables, like update-alternatives."""
-    if not (sbin / "xtables-nft-multi").exists():
-        raise MirrorError("Debian's iptables package has no xtables-nft-multi")
-    for name in ("iptables", "ip6tables"):
-        for suffix in ("", "-save", "-restore"):
-            link = sbin / f"{name}{suffix}"
-            link.unlink(missing_ok=True)
-            link.symlink_to("xtables-nft-multi")

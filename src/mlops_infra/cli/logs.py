@@ -21,9 +21,9 @@ def logs(  # noqa: PLR0917 - Typer reads options from parameters
         "",
         metavar="TARGET",
         help="kubelet, containerd, haproxy, keepalived, etcd, apiserver, controller-manager, scheduler, kube-proxy, "
-        "coredns, flannel, metallb, ingress, local-path, metrics-server, central-logs, gpu, approver, renewal, sshd, "
-        "mlflow, registry, postgres, garage, objects, keeper, node-keeper, cloudnative-pg, kueue; or POD, or "
-        "NAMESPACE/POD.",
+        "coredns, flannel, policies, metallb, ingress, local-path, metrics-server, central-logs, gpu, approver, "
+        "renewal, sshd, mlflow, registry, postgres, garage, objects, keeper, node-keeper, cloudnative-pg, kueue; or "
+        "POD, or NAMESPACE/POD.",
     ),
     follow: bool = typer.Option(False, "-f", "--follow", help="Follow until Ctrl-C."),
     since: str = typer.Option("", "--since", metavar="SPAN", help="Only newer lines (30s, 10m, 2h, 1d)."),

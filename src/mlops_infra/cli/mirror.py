@@ -61,7 +61,7 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
         "--with",
         metavar="COMPONENT",
         help="Add a component that cluster.yaml does not use (repeatable): elasticsearch, examples, garage, gpu, helm, "
-        "logstash, metrics, ml-backup, ml-keeper, mlflow, monitoring, opensearch, postgres, queue, registry, "
+        "logstash, metrics, ml-backup, ml-keeper, mlflow, monitoring, opensearch, policies, postgres, queue, registry, "
         "seaweedfs, storage, traefik, victorialogs, workbench.",
     ),
 ) -> None:

@@ -37,6 +37,7 @@ PARTS = {
     "masters": Part(frozenset({"masters", "control-plane", "certificates"}), ("nodes", "etcd"), ("master",)),
     "workers": Part(frozenset({"workers"}), ("nodes",), ("worker",)),
     "network": Part(frozenset({"network"}), ("nodes",)),
+    "policies": Part(_MONITORING | {"policies", "policies-hosts", "access"}, ("nodes",)),
     "metallb": Part(frozenset({"metallb"}), ("nodes",)),
     "ingress": Part(_INGRESS, ("nodes", "lb")),
     "storage": Part(frozenset({"storage"}), ("nodes",)),

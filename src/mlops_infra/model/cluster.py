@@ -142,6 +142,13 @@ class Cluster(Section):
         return self.security.encrypt_secrets and not is_own and not self.is_adopted
 
     @property
+    def enforces_policies(self) -> bool:
+        """Whether the enforcer of NetworkPolicy is wanted."""
+        if self.network.policies is None:
+            return self.network.is_ours and not self.is_adopted
+        return self.network.policies
+
+    @property
     def is_compact(self) -> bool:
         """Whether `compact` has an effect."""
         return self.compact and len(self.nodes) == 1

@@ -62,6 +62,11 @@ ARRIVING: tuple[Arriving, ...] = (
         applies=lambda cluster: bool(cluster.user_namespaces) and not cluster.is_adopted,
     ),
     Arriving(
+        "network.policies",
+        "users' pods accept connections only from their team, the platform and its `addons`, and on published ports",
+        applies=lambda cluster: cluster.enforces_policies and bool(cluster.pod_nodes),
+    ),
+    Arriving(
         "kubelet.protect_platform",
         "a node that is short of memory or disk space evicts other pods before those of the platform",
     ),

@@ -18,6 +18,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from mlops_infra.addons.ingress.checks import INGRESS_CONFIG, INGRESS_LB
 from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
 from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL, METALLB_WEBHOOK
+from mlops_infra.addons.policies.addon import POLICIES
+from mlops_infra.addons.policies.objects import ENFORCER, WRITER
 from mlops_infra.core import (
     ABSENT,
     API,
@@ -243,6 +245,9 @@ class Platform:
             p.NODES: tuple(node(name) for name in names),
             p.POD_NETWORK: daemon(),
             p.KUBE_PROXY: daemon(),
+            ENFORCER: daemon(),
+            WRITER: deployment(1, 1),
+            POLICIES: tuple(item("NetworkPolicy", "mlops-infra-users", name) for name in self.cluster.user_namespaces),
             p.COREDNS: deployment(),
             DNS_ENDPOINTS: {"subsets": [{"addresses": [{"ip": "10.244.0.2"}]}]},
             API_ENDPOINTS: {"subsets": [{"addresses": [{"ip": f"10.0.0.{i}"} for i in (1, 2, 3)]}]},

@@ -318,6 +318,7 @@ ROWS: tuple[tuple[str, str, str], ...] = (
     ("56", "a lone load balancer, the shared address", "lb.single lb.vip"),
     ("57", "old processes of HAProxy", "lb.workers"),
     ("58", "Flannel, pod networks, MTU, VXLAN", "cni.flannel cni.podcidr net.mtu net.routes net.vxlan node.network"),
+    ("58", "network policies", "policies.enforcer policies.writer policies.closed"),
     ("59", "a bridge left over", "cni.leftover"),
     ("60", "the cluster's DNS", "dns.cluster dns.service dns.answer dns.loop"),
     ("61", "kube-proxy", "svc.kubeproxy"),

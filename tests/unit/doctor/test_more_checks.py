@@ -29,6 +29,8 @@ from sick import (
 from test_checks import Case, listed, on, system, versions
 
 from mlops_infra.addons.ingress.checks import INGRESS_CONFIG
+from mlops_infra.addons.policies.addon import POLICIES
+from mlops_infra.addons.policies.objects import ENFORCER, WRITER
 from mlops_infra.core import ABSENT
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
@@ -147,6 +149,14 @@ MORE: list[Case] = [
     ("net.vxlan", "", lambda s: shut(s, ("w1", "10.244.12.0 10256"), key="vxlan"), "UDP 8472"),
     ("net.mtu", "w1", lambda s: s.of_kubelet("w1", "mtu", "1450 eth0 1400"), on("w1", f"'{RESTART_FLANNEL}'")),
     ("net.routes", "w1", lambda s: s.of_kubelet("w1", "peers", ""), on("w1", f"'{RESTART_FLANNEL}'")),
+    ("policies.enforcer", "", lambda s: s.api.update({ENFORCER: ABSENT}), "up --only policies"),
+    (
+        "policies.writer",
+        "",
+        lambda s: s.api.update({WRITER: deployment(0, 0)}),
+        "scale deployment/network-policy-writer",
+    ),
+    ("policies.closed", "", lambda s: s.api.update({POLICIES: ()}), "up --only policies"),
     ("cni.podcidr", "w1", lambda s: listed(s, node("w1", podCIDR="")), "kube-controller-manager"),
     ("cni.leftover", "w1", lambda s: s.of_kubelet("w1", "cni", "10.244.77.0/24"), "ip link delete cni0"),
     ("dns.answer", "", lambda s: s.of_kubelet("w1", "dns", "no response"), "--limit w1 -- '{ iptables-save"),

@@ -562,6 +562,8 @@ CASES: tuple[Case, ...] = (
     Case("MlRunStoppedAsIdle", _failed_job("run-0123abcd", "idle"), _failed_job("run-0123abcd")),
     Case("KubeJobFailed", _failed_job("mine"), _failed_job("run-0123abcd")),
     Case("MlQueueDown", *_both('kube_deployment_status_replicas_available{namespace="kueue-system"}', "0x60", "1x60")),
+    Case("NetworkPoliciesNotEnforced", *_both('kube_daemonset_status_number_unavailable{namespace="kube-system",daemonset="network-policies"}', "1x60", "0x60")),
+    Case("NetworkPolicyWriterDown", *_both('kube_deployment_status_replicas_available{namespace="kube-system",deployment="network-policy-writer"}', "0x60", "1x60")),
     Case("DataFolderFails", *_both('data_folder_works{folder="sets",node="w1"}', "0x30", "1x30")),
     Case("SharedFolderFails", *_both('shared_folder_works{node="w1"}', "0x30", "1x30")),
     Case("MlEndpointDown", _endpoint("1x27 0x30"), _endpoint("1x28 0x30")),

@@ -154,6 +154,8 @@ def test_without_a_load_balancer_the_only_master_is_the_endpoint(
     alone = make(hosts={"masters": [{"name": "m", "address": "10.0.0.9"}]})
     steps = steps_of(alone, context)
     assert {s.phase.removesuffix("-ready") for s in steps} == {
+        "policies",
+        "policies-hosts",
         "dns",
         "gpu",
         "ml",

@@ -68,6 +68,8 @@ def plan_drift(claimed: Callable[[Change], bool]) -> Check:
             "ingress.up",
             "ingress.nodeports",
             "ingress.proxyproto",
+            "policies.enforcer",
+            "policies.writer",
             "storage.provisioner",
             "metrics.server",
             "monitoring.prometheus",

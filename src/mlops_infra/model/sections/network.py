@@ -25,6 +25,9 @@ class Network(Section):
     """How Flannel carries packets between nodes. `vxlan`: in a tunnel. `vxlan-direct`: without it between nodes of one
     subnet. `host-gw`: never in a tunnel; all nodes must be in one subnet. The last two fail where the network drops
     packets with foreign addresses, as most clouds do."""
+    policies: bool | None = None
+    """Whether NetworkPolicy is enforced, and each team's pods are closed to other teams. Default: yes, except with
+    `cni: none`, in an adopted cluster, and in one that has policies which would take effect with it."""
     interface: Interface | None = None
     """The network interface for Flannel. Default: the interface with the address of the node."""
     dns_domain: DnsName = "cluster.local"

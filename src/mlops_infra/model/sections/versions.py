@@ -27,6 +27,8 @@ class Versions(Section):
     """Before Kubernetes 1.36: 1.7.27."""
     flannel: Version = _DEFAULT["flannel"]
     """Before Kubernetes 1.36: 0.26.7."""
+    kube_router: Version = _DEFAULT["kube_router"]
+    """The version of the enforcer of `network.policies`."""
     metallb: Version = _DEFAULT["metallb"]
     """Before Kubernetes 1.36: 0.14.8."""
     ingress_nginx: Version = _DEFAULT["ingress_nginx"]

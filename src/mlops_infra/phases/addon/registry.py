@@ -14,6 +14,7 @@ __all__ = ["FOLDERS", "addons", "having"]
 
 FOLDERS = (
     "flannel",
+    "policies",
     "storage",
     "metrics",
     "ingress",
