@@ -11,7 +11,10 @@ from mlops_infra.addons.ml.image_rules import notes_on_images, owners, shared_pa
 from mlops_infra.addons.ml.object_store import STORE_PROBES
 from mlops_infra.addons.ml.registry import REGISTRY, catalogue_probes
 from mlops_infra.addons.ml.shared import STATE
+from mlops_infra.app.guards.unread import unread_findings
+from mlops_infra.app.preflight_report import preflight_probes
 from mlops_infra.core import ABSENT, CommandFact, Facts
+from mlops_infra.engine.observation import Observation
 from mlops_infra.model.checks.ml import check_ml
 
 TEAMS = [{"name": "vision"}, {"name": "speech"}]
@@ -50,6 +53,11 @@ def test_only_the_images_that_existed_stay_shared_until_the_file_names_others():
 @pytest.mark.parametrize("catalogue", ["", "<html>", "{}", json.dumps({"repositories": ["a"] * 1000})])
 def test_no_existing_image_is_closed_without_a_complete_list(catalogue):
     assert running(catalogue=catalogue).ml.running.earlier_images == ("vision", "vision/*", "speech", "speech/*")
+
+
+def test_the_probe_for_the_catalogue_does_not_make_an_api_that_is_down_seem_to_answer():
+    made = cluster(teams=TEAMS)
+    assert not list(unread_findings(made, preflight_probes(made), Observation({}), Facts()))
 
 
 def test_the_images_of_a_team_that_leaves_do_not_become_common():

@@ -91,7 +91,7 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
         # The default of 120 s ends the upload of a large artifact while MLflow still stores it.
         values |= {"MLFLOW_HTTP_REQUEST_TIMEOUT": "3600"}
         trusting.append("MLFLOW_TRACKING_SERVER_CERT_PATH")
-    # The registry has no roles: whoever can pull can also replace images.
+    # The registry knows the team of a login, and not its role.
     if cluster.ml.registry and grant.role == "operator":
         values |= {"REGISTRY": public_host(cluster, "registry"), "REGISTRY_USER": user, "REGISTRY_PASSWORD": password}
         trusting.append("REGISTRY_CA")
