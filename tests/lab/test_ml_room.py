@@ -13,6 +13,7 @@ pytestmark = [
     pytest.mark.timeout(3600),
     pytest.mark.covers(
         "addons/ml/programs/keeper/room_report.py",
+        "addons/ml/programs/reserve.py",
         "addons/ml/programs/server/room.py",
         "addons/ml/programs/server/room_routes.py",
         "addons/ml/programs/server/sizes.py",
