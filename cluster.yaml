@@ -277,8 +277,8 @@ security:
   approve_kubelet_certificates: true
   audit: false                    # true: API servers log who changed what
   # encrypt_secrets: true         # a new platform encrypts Secrets in etcd; it cannot be switched off again
-  firewall: false                 # true: limits access to etcd, kubelets, metrics and node ports
-  allow_from: []                  # with the firewall: networks with access, for instance 10.110.191.0/24
+  # firewall: true                # default: pods, etcd, kubelets and metrics are closed; true: node ports too
+  allow_from: []                  # networks that may use the closed ports, for instance 10.110.191.0/24
 
 # Permissions of operators (`mlops-infra access kubeconfig --role operator --for NAME`).
 access:

@@ -24,6 +24,7 @@ CHANGED = {
     "default backup.volumes.enabled false": ARRIVES,
     "default kubelet.protect_platform false": ARRIVES,
     "default monitoring.grafana.volume null": ARRIVES,
+    "default security.firewall false": ARRIVES,
     "default containerd.max_open_files null": STAYS,
     'default ingress.controller "nginx"': STAYS,
     'default logging.store "none"': STAYS,

@@ -14,11 +14,13 @@ from collections.abc import Iterator
 import pytest
 from platform_lab import HOSTS, INSTANCE, PlatformLab, wait_for
 
+from mlops_infra.model.edit import set_value
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(1500),
     pytest.mark.long,
-    pytest.mark.covers("phases/host/firewall.py", "templates/firewall"),
+    pytest.mark.covers("phases/host/firewall*.py", "templates/firewall"),
 ]
 
 OPERATOR, STRANGER = "10.110.190.1", "10.110.190.200"
@@ -30,6 +32,7 @@ try:
 except OSError as error:
     print("refused" if isinstance(error, ConnectionRefusedError) else "silent")
 """
+ADDRESSES = "jsonpath={.items[0].status.podIP} {.items[0].status.hostIP}"
 TABLE = "nft list table inet mlops_infra"
 
 
@@ -40,15 +43,13 @@ def asked(source: str, host: str, port: int) -> str:
 
 @pytest.fixture(scope="module")
 def walled(platform: PlatformLab) -> Iterator[PlatformLab]:
-    """The platform with the firewall enabled, and an additional client address that is not allowed."""
+    """The platform, and an additional client address that is not allowed."""
     before = platform.config.read_text()
     net = f"lab{INSTANCE}-net"
     told = subprocess.run(["ip", "-n", net, "-j", "addr"], capture_output=True, text=True, check=True).stdout
     bridge = next(i["ifname"] for i in json.loads(told) if any(a["local"] == OPERATOR for a in i["addr_info"]))
     subprocess.run(["ip", "-n", net, "addr", "add", f"{STRANGER}/24", "dev", bridge], check=True)
-    platform.config.write_text(before.replace("firewall: false", "firewall: true"))
     try:
-        platform.up()
         yield platform
     finally:
         platform.config.write_text(before)
@@ -56,7 +57,37 @@ def walled(platform: PlatformLab) -> Iterator[PlatformLab]:
         platform.up()
 
 
+def set_firewall(lab: PlatformLab, value: bool) -> None:
+    set_value(lab.config, ("security", "firewall"), value)
+    lab.up()
+
+
+def test_by_default_pods_services_and_metrics_are_closed_and_node_ports_are_open(walled: PlatformLab) -> None:
+    pod, node = walled.kubectl(f"-n kube-system get pods -l k8s-app=kube-dns -o '{ADDRESSES}'").split()
+    service = walled.kubectl("-n kube-system get service kube-dns -o jsonpath={.spec.clusterIP}").strip()
+    route = ["ip", "-n", f"lab{INSTANCE}-net", "route"]
+    for address in (pod, service):
+        assert walled.on("worker-1", f"bash -c '</dev/tcp/{address}/9153' && echo open").strip() == "open"
+        subprocess.run([*route, "add", address, "via", node], check=True)
+        try:
+            assert asked(STRANGER, address, 9153) == "silent", address
+        finally:
+            subprocess.run([*route, "del", address], check=True)
+    assert [asked(STRANGER, "10.110.190.22", port) for port in (2381, 10249, 32624)] == ["silent", "silent", "open"]
+    curl = ("lab", "curl", "--", "--interface", STRANGER, "-so", "/dev/null", "-w", "%{http_code}")
+    status = walled(*curl, "http://10.110.190.21:8404/metrics")
+    assert status.strip() == "401"
+
+
+def test_the_rules_outlast_the_service_of_nftables(walled: PlatformLab) -> None:
+    for verb in ("start", "reload", "stop"):
+        assert "chain arriving" in walled.on("lb-1", f"systemctl {verb} nftables && {TABLE}"), verb
+    assert walled.json("plan")["empty"]
+
+
 def test_strangers_reach_what_is_everybodys_and_operators_reach_all(walled: PlatformLab) -> None:
+    set_value(walled.config, ("security", "allow_from"), [])
+    set_firewall(walled, value=True)
     closed = [("10.110.190.22", 2379), ("10.110.190.22", 10250), ("10.110.190.22", 10257), ("10.110.190.25", 32624)]
     closed += [("10.110.190.25", 10250), ("10.110.190.21", 8404)]
     for host, port in closed:
@@ -104,8 +135,7 @@ def test_rules_that_lock_out_are_taken_back_by_the_host_itself(walled: PlatformL
 
 
 def test_switched_off_nothing_of_it_stays(walled: PlatformLab) -> None:
-    walled.config.write_text(walled.config.read_text().replace("firewall: true", "firewall: false"))
-    walled.up()
+    set_firewall(walled, value=False)
     for host in HOSTS:
         left = walled.on(host, f"{TABLE} 2>/dev/null; ls /etc/mlops-infra/firewall* 2>/dev/null; :")
         assert left == "", host

@@ -44,12 +44,12 @@ def boards(lab, words):
 
 def test_a_platform_gets_the_second_prometheus_and_keeps_its_history(site):
     up(site, "--allow-data-loss", replicas=1)
-    assert {"monitoring.replicas", "exposure.monitoring"} <= advice(site)
+    assert "monitoring.replicas" in advice(site)
     wait_for(lambda: '"value"' in fetch(site, HISTORY)[1], 90, 2)
     (first,) = json.loads(fetch(site, HISTORY)[1])["data"]["result"]
     up(site, replicas=2, login={"enabled": True}, grafana={"volume": "1Gi"})
     assert site.json("plan")["empty"]
-    assert not {"dns.spread", "monitoring.replicas", "exposure.monitoring"} & advice(site)
+    assert not {"dns.spread", "monitoring.replicas"} & advice(site)
     words = login(site)
     for _ in range(6):
         assert json.loads(fetch(site, HISTORY, *words)[1])["data"]["result"][0]["value"][1] == first["value"][1]

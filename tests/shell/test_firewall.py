@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import time
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from mlops_infra.phases.host.firewall import rules
+from mlops_infra.phases.host.firewall_rules import rules
 from mlops_infra.render import render
 from reference_platform import reference_cluster
 
@@ -39,7 +40,7 @@ except OSError:
 class Wall:
     """A host with the script, and three addresses of a neighbour."""
 
-    def __init__(self, base: Path) -> None:
+    def __init__(self, base: Path, *, is_strict: bool) -> None:
         word = uuid.uuid4().hex[:6]
         self.host, self.other = f"fw-{word}-h", f"fw-{word}-o"
         self.base = base
@@ -54,9 +55,16 @@ class Wall:
         self.trial.parent.mkdir()
         script = render(
             "firewall/firewall.sh.j2",
-            run=str(self.trial.parent), trial=str(self.trial), kept=str(self.kept), people=str(self.people),
-            seconds=30, most_people=2,
-        )  # fmt: skip
+            run=str(self.trial.parent),
+            trial=str(self.trial),
+            kept=str(self.kept),
+            people=str(self.people),
+            peers=str(base / "etc/peers"),
+            seconds=30,
+            most_people=2,
+            learns_operators=is_strict,
+            pod_cidr="10.244.0.0/16",
+        )
         self.script = base / "firewall"
         self.script.write_text(script.replace("PATH=/usr/sbin", f"PATH={tools}:/usr/sbin", 1))
         self.script.chmod(0o755)
@@ -92,8 +100,8 @@ class Wall:
 
 
 @pytest.fixture
-def wall(tmp_path: Path) -> Iterator[Wall]:
-    made = Wall(tmp_path)
+def wall(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Wall]:
+    made = Wall(tmp_path, is_strict=getattr(request, "param", "strict") == "strict")
     yield made
     made.close()
 
@@ -198,3 +206,48 @@ def test_what_is_no_address_is_never_put_into_a_rule(wall: Wall) -> None:
     wall.trial.write_text(text())
     wall.run("try", came_from="}; flush ruleset; {")
     assert not wall.people.exists()
+
+
+@pytest.mark.parametrize("wall", ["default"], indirect=True)
+def test_by_default_the_operators_address_is_neither_admitted_nor_a_change(wall: Wall) -> None:
+    wall.trial.write_text(text(firewall=None))
+    wall.run("try")
+    wall.run("keep")
+    assert [wall.asks(OPERATOR, port) for port in (2381, 30080)] == ["silent", "reached"]
+    assert "outside" not in wall.run("state", came_from=STRANGER)
+
+
+def test_a_node_that_only_the_pod_network_knows_is_admitted_also_after_a_reboot(wall: Wall) -> None:
+    wall.trial.write_text(text())
+    wall.run("try")
+    wall.run("keep")
+    route = ["ip", "-n", wall.host, "route"]
+    assert wall.asks(STRANGER, 2380) == "silent"
+    for subnet, gateway in (("10.244.1.0/24", NODE), ("10.244.2.0/24", STRANGER)):
+        subprocess.run([*route, "add", subnet, "via", gateway], check=True)
+    with subprocess.Popen(["ip", "netns", "exec", wall.host, wall.script, "follow"]) as follower:
+        try:
+            deadline = time.monotonic() + 30
+            while wall.asks(STRANGER, 2380) == "silent":
+                assert time.monotonic() < deadline
+        finally:
+            follower.terminate()
+    assert wall.asks(NODE, 2380) == "silent", "a worker of the file stays a worker"
+    assert "loaded yes" in wall.run("state")
+    subprocess.run([*route, "flush", "root", "10.244.0.0/16"], check=True)
+    wall.run("stop")
+    wall.run("load")
+    assert wall.asks(STRANGER, 2380) == "reached"
+    wall.trial.write_text(text())
+    wall.run("try")
+    assert wall.asks(STRANGER, 2380) == "silent", "it has left the cluster"
+
+
+def test_the_way_back_also_loads_rules_without_the_sets_of_peers(wall: Wall) -> None:
+    wall.kept.parent.mkdir()
+    table = "table inet mlops_infra"
+    wall.kept.write_text(f"{table}\ndelete {table}\n{table} {{\n  set operators4 {{ type ipv4_addr; }}\n}}\n")
+    wall.trial.write_text(text())
+    wall.run("try")
+    wall.run("back")
+    assert wall.asks(STRANGER, 2379) == "reached"

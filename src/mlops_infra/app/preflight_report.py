@@ -32,6 +32,7 @@ from mlops_infra.phases.preflight.capacity import capacity_findings
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.docker import DOCKER_PROBES
 from mlops_infra.phases.preflight.repositories import repository_findings
+from mlops_infra.phases.preflight.unnamed_nodes import unnamed_node_findings
 from mlops_infra.phases.running_versions import CONTAINERD, version_probes
 from mlops_infra.phases.user_addons.resources import BROKEN
 
@@ -88,6 +89,8 @@ def judged(
         *_api_findings(context, request, phases, plan, seen),
         *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
     )
+    if not request.follows:  # The plan that follows a removal is made while the node is still there.
+        findings += tuple(unnamed_node_findings(cluster, orphans_of(cluster, seen.api).values()))
     orphans = (
         f"{name} is a node, but not in cluster.yaml. To remove it: mlops-infra {node.group} remove {name}"
         for name, node in orphans_of(cluster, seen.api).items()

@@ -165,11 +165,11 @@ def orphans_of(cluster: Cluster, api: Facts) -> dict[str, kube.Node]:
 
 
 def _firewall_note(cluster: Cluster) -> tuple[str, ...]:
-    if cluster.security.firewall:
+    if cluster.security.has_firewall:
         return ()
     return (
-        "security.firewall is off: unless another firewall protects the hosts, all their clients can connect to etcd, "
-        "kubelets, metrics and node ports",
+        "security.firewall is off: unless another firewall protects the hosts, all their clients can connect to pods, "
+        "etcd, kubelets, metrics and node ports",
     )
 
 

@@ -53,12 +53,22 @@ class Security(Section):
     encrypt_secrets: bool = True
     """True: Secrets are encrypted in etcd, with a key that is only on the masters and in backups. It cannot be switched
     off again. Without effect while hosts are `adopted`, or `kubeadm.api_server_args` names another configuration."""
-    firewall: bool = False
-    """True: a separate nftables table on every host limits access to etcd, kubelets, metrics and node ports to the
-    hosts that need them, and to `allow_from`. All other traffic is unaffected, SSH included."""
+    firewall: bool | None = None
+    """Default: other machines cannot connect to pods, to the addresses of Services, to etcd, kubelets and metrics.
+    True: nor to node ports and HAProxy's statistics. False: no firewall. All other traffic is unaffected, SSH
+    included."""
     allow_from: tuple[Cidr, ...] = ()
-    """With the firewall: networks that may connect to all these ports. The address from which `up` connects is always
-    allowed."""
+    """Networks that may connect to the hosts' ports that the firewall closes, but not to pods. With `firewall: true`
+    so may the address from which `up` connects."""
+
+    @property
+    def has_firewall(self) -> bool:
+        return self.firewall is not False
+
+    @property
+    def has_strict_firewall(self) -> bool:
+        """Whether the firewall also closes node ports and HAProxy's statistics."""
+        return self.firewall is True
 
 
 class Cluster(Section):

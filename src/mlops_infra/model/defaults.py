@@ -88,6 +88,11 @@ ARRIVING: tuple[Arriving, ...] = (
         declined_by=["*"],
         applies=lambda cluster: cluster.ml.registry and bool(cluster.teams),
     ),
+    Arriving(
+        "security.firewall",
+        "a firewall keeps other machines and Docker's containers from pods, Services' addresses, etcd, kubelets and "
+        "metrics, while node ports stay open",
+    ),
     Arriving("backup.schedule.enabled", "the masters back up etcd every night"),
     Arriving(
         "backup.volumes.enabled",

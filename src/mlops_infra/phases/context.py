@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
@@ -105,3 +106,8 @@ class PhaseContext:
     """The result of a slow function, by a key that names all that it depends on. Not for secrets."""
     local_index: Callable[[str, AptKey], LocalIndex | None] = lambda _uri, _key: None
     """The verified index of a flat repository whose key has expired; None while the key is valid."""
+
+    @property
+    def scraper_password(self) -> Secret:
+        """The password with which Prometheus reads HAProxy's metrics. It does not open the statistics page."""
+        return Secret(hmac.new(self.stats_password.reveal().encode(), b"metrics", "sha256").hexdigest())

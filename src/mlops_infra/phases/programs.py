@@ -50,6 +50,8 @@ __all__ = ["INSTALL", "install_phases", "renewal_phases", "repair_phases", "rest
 
 INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     hosts_phase,  # swap, modules, sysctls, names, time, repositories
+    firewall_phase,  # new rules, on trial
+    firewall_kept_phase,  # kept after a new connection to the host
     encryption_key_phase,  # for Secrets, on running masters
     runtime_phase,  # containerd, kubelet, kubeadm, kubectl; images begin to arrive
     lb_phase,  # HAProxy in front of API and ingress
@@ -70,8 +72,6 @@ INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     backup_phase,  # backups by a timer, without the workstation
     restic_phase,
     volumes_phase,  # backups of volumes
-    firewall_phase,  # new rules, on trial
-    firewall_kept_phase,  # kept after a new connection to the host
     record_phase,  # a copy of the configuration on every master
 )
 

@@ -171,7 +171,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "host.cgroup": [on_healthy(lambda s: system(s, "w1", cgroup_version=1))],
     "lb.single": [Platform],
     "dns.spread": [lambda: with_dns_on("w1", "w1")],
-    "exposure.metrics": [Platform],
+    "exposure.metrics": [lambda: Platform(cluster=cluster_of(security={"firewall": False}))],
     "monitoring.targets": [lambda: watched([{"job": "etcd"}])],
     "monitoring.watchdog": [lambda: watched([], watchdog=[{}])],
     "monitoring.plugin": [on_healthy(without_log_plugin)],

@@ -787,7 +787,7 @@ class TestAdvice:
         found = sick.diagnosis()
         assert found.findings == ()
         assert found.exit_code == 0
-        assert {a.check for a in found.advice} == {"backup.none", "version.eol", "lb.single", "exposure.metrics"}
+        assert {a.check for a in found.advice} == {"backup.none", "version.eol", "lb.single"}
 
     def test_a_warning_about_the_file_is_reported_once(self, sick: Platform) -> None:
         places = ("versions.containerd", "monitoring.receivers", "hosts.masters")

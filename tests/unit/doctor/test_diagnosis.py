@@ -401,9 +401,9 @@ class TestShown:
     def test_advice_is_aligned_and_long_remedies_go_below_it(self, sick: Platform) -> None:
         sick.local = Local(backups=(), lone_key="/x/key")
         lines = diagnosis_text(sick.diagnosis(), Style()).splitlines()
-        at = lines.index("  backup.none       there is no backup yet  → mlops-infra backup etcd")
-        assert lines[at + 1].startswith("  backup.key        the only key that decrypts the backups")
-        assert lines[at + 2].startswith(" " * 20 + "→ mlops-infra backup key export")
+        at = lines.index("  backup.none  there is no backup yet  → mlops-infra backup etcd")
+        assert lines[at + 1].startswith("  backup.key   the only key that decrypts the backups")
+        assert lines[at + 2].startswith(" " * 15 + "→ mlops-infra backup key export")
         assert max(map(len, lines)) <= 120
 
     def test_evidence_contained_in_the_first_line_is_not_repeated(self, sick: Platform) -> None:
@@ -419,7 +419,7 @@ class TestShown:
         assert shape["exit_code"] == 2
         assert shape["findings"][0]["check"] == "cri.up"
         assert {f["check"] for f in shape["findings"][0]["follows"]} >= {"node.ready"}
-        assert {a["check"] for a in shape["advice"]} == {"backup.local", "lb.single", "exposure.metrics"}
+        assert {a["check"] for a in shape["advice"]} == {"backup.local", "lb.single"}
 
     def test_explain_knows_every_check_and_refuses_others(self) -> None:
         for check in CHECKS:

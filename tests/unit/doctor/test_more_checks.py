@@ -39,7 +39,7 @@ from mlops_infra.doctor.checks.net import RESTART_FLANNEL
 from mlops_infra.phases.host.container_signals import RESTRICTION
 
 POOL = {"metallb": {"pool": ["10.0.0.100-10.0.0.101"]}}
-WATCHED: dict[str, Any] = {"monitoring": {"enabled": True, "receivers": []}}
+WATCHED: dict[str, Any] = {"monitoring": {"enabled": True, "receivers": []}, "security": {"firewall": False}}
 
 
 def has(s: Platform, *objects: dict[str, Any]) -> None:

@@ -33,7 +33,7 @@ KUBELET = {ReadText("/var/lib/kubelet/config.yaml"): "kind: KubeletConfiguration
 @pytest.fixture
 def cluster(make: Callable[..., Cluster]) -> Cluster:
     """Built by somebody else, except worker-3, which joined later."""
-    made = make(network={"cni": "none"})
+    made = make(network={"cni": "none"}, security={"firewall": False})
     groups = {
         role: tuple(h.model_copy(update={"adopted": h.name != "worker-3"}) for h in getattr(made.hosts, role))
         for role in ("masters", "workers")

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.core import CommandFact, Facts, PutFile, StepId
+from mlops_infra.kube.node import Node
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall import (
@@ -21,8 +22,9 @@ from mlops_infra.phases.host.firewall import (
     TrialRules,
     firewall_kept_phase,
     firewall_phase,
-    rules,
 )
+from mlops_infra.phases.host.firewall_rules import rules
+from mlops_infra.phases.preflight.unnamed_nodes import unnamed_node_findings
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import Missing
 
@@ -31,7 +33,7 @@ ON = {"firewall": True}
 
 def guards(text: str) -> dict[str, str]:
     """Ports by protocol → the chain that decides about them."""
-    found = re.findall(r"(tcp|udp) dport \{ ([\d, -]+) \} goto (only_\w+)", text)
+    found = re.findall(r"\n +(tcp|udp) dport \{ ([\d, -]+) \} goto (only_\w+)", text)
     return {f"{protocol} {port}": chain for protocol, ports, chain in found for port in ports.split(", ")}
 
 
@@ -58,6 +60,19 @@ def test_node_ports_are_for_the_platforms_hosts_and_a_worker_has_no_etcd(make: C
     said = guards(rules(cluster, cluster.hosts.workers[0]))
     assert said["tcp 30000-32767"] == said["udp 30000-32767"] == "only_hosts_pods"
     assert not {"tcp 2379", "tcp 2381"} & set(said)
+
+
+@pytest.mark.parametrize("has_login", [True, False])
+def test_by_default_only_a_node_port_without_a_login_is_closed(make: Callable[..., Cluster], has_login: bool) -> None:
+    cluster = make(monitoring={"login": {"enabled": has_login}})
+    said = guards(rules(cluster, cluster.hosts.workers[0]))
+    assert [port for port in said if port.startswith("tcp 3")] == ([] if has_login else ["tcp 30900"])
+    assert set(guards(rules(cluster, cluster.hosts.lb[0]))) == {"tcp 9100"}
+
+
+def test_sets_have_a_form_that_older_versions_of_nft_can_read(cluster: Cluster) -> None:
+    text = rules(cluster, cluster.hosts.workers[0])
+    assert set(re.findall(r"set \w+ \{\s+(\w+)", text)) == {"typeof"}
 
 
 def test_a_load_balancer_guards_its_statistics_but_not_api_and_ingress(make: Callable[..., Cluster]) -> None:
@@ -87,23 +102,30 @@ def test_both_addresses_of_a_host_a_vip_and_networks_of_the_file_are_allowed(mak
     assert elements(text, "operators6") == ["2001:db8::/32"]
 
 
-def test_without_flannel_pods_are_recognised_only_by_their_address(make: Callable[..., Cluster]) -> None:
+def test_without_flannel_a_pods_address_counts_on_every_interface(make: Callable[..., Cluster]) -> None:
     cluster = make(security=ON, network={"cni": "none"})
     text = rules(cluster, cluster.hosts.workers[0])
-    assert "iifname" not in text
-    assert "ip saddr 10.244.0.0/16 accept" in text
+    assert "\n    ip saddr 10.244.0.0/16 accept" in text
     assert "udp 8472" not in guards(text)
 
 
 @pytest.mark.parametrize("role", ["lb", "masters", "workers"])
-@pytest.mark.parametrize("more", [{}, {"allow_from": ["198.51.100.0/24", "10.0.0.0/8", "2001:db8::/32"]}])
+@pytest.mark.parametrize(
+    "more",
+    [
+        {},
+        {"security": {**ON, "allow_from": ["198.51.100.0/24", "10.0.0.0/8", "2001:db8::/32"]}},
+        {"network": {"cni": "none", "pod_cidr": "fd00:1::/56", "service_cidr": "fd00:2::/112"}},
+        {"network": {"pod_cidr": "fd00:1::/56", "service_cidr": "fd00:2::/112"}, "monitoring": {"enabled": False}},
+    ],
+)
 @pytest.mark.tools
 def test_nftables_accepts_the_rules(
     make: Callable[..., Cluster], tmp_path: Path, role: str, more: dict[str, object]
 ) -> None:
     if shutil.which("nft") is None or os.geteuid() != 0:
         pytest.skip("needs nft and root")
-    cluster = make(security={**ON, **more})
+    cluster = make(**more)
     path = tmp_path / "rules.nft"
     path.write_text(rules(cluster, getattr(cluster.hosts, role)[0]))
     # Twice, and once more after being loaded, in a network namespace that lives as long as this command.
@@ -167,19 +189,37 @@ def test_the_second_step_needs_a_new_connection_and_follows_the_first(
         assert step.needs_new_connection
         assert step.needs == {StepId("firewall", step.host)}
     assert len(tried) == len(cluster.all_hosts)
-    assert StepId("control-plane", "master-2") in tried[StepId("firewall", "master-2")].after
 
 
-def test_by_default_the_firewall_is_only_removed(cluster: Cluster, context: PhaseContext) -> None:
+def test_a_declined_firewall_is_only_removed(make: Callable[..., Cluster], context: PhaseContext) -> None:
+    cluster = make(security={"firewall": False})
     assert firewall_kept_phase(cluster, context).steps == ()
     resources = [r for step in firewall_phase(cluster, context).steps for r in step.resources]
     assert resources
     assert all(isinstance(r, Missing) for r in resources)
 
 
-def test_the_firewall_comes_after_all_phases_that_it_could_block(
-    make: Callable[..., Cluster], context: PhaseContext
-) -> None:
-    names = [phase.name for phase in install_phases(make(security=ON), context)]
-    assert names.index("firewall") > names.index("ingress")
-    assert names.index("firewall-kept") == names.index("firewall") + 1
+def test_a_master_joins_when_all_masters_admit_it(cluster: Cluster, context: PhaseContext) -> None:
+    steps = {step.id: step for phase in install_phases(cluster, context) for step in phase.steps}
+    join = steps[StepId("control-plane", "master-2")]
+    assert {StepId("firewall-kept", master.name) for master in cluster.hosts.masters} <= join.after
+    assert StepId("firewall-kept", "master-3") not in join.needs, "a master that is down does not stop it"
+    assert StepId("firewall-kept", "worker-1") in steps[StepId("workers", "worker-1")].needs
+
+
+def test_nodes_outside_of_the_file_are_named_where_flannel_does_not_admit_them(make: Callable[..., Cluster]) -> None:
+    def node(address: str, role: str, ready: str = "True") -> Node:
+        status = {
+            "addresses": [{"type": "InternalIP", "address": address}],
+            "conditions": [{"type": "Ready", "status": ready}],
+        }
+        return Node({"metadata": {"name": role, "labels": {f"node-role.kubernetes.io/{role}": ""}}, "status": status})
+
+    def severities(**sections: object) -> list[str]:
+        nodes = [node("10.0.0.8", "control-plane"), node("10.0.0.9", "worker"), node("10.0.0.7", "dead", "Unknown")]
+        return [finding.severity for finding in unnamed_node_findings(make(**sections), nodes)]
+
+    network = {"cni": "none"}
+    assert severities(network=network) == ["refuse", "warn"]
+    assert severities(network=network, security={"allow_from": ["10.0.0.8/32"]}) == ["warn"]
+    assert severities(network=network, security={"firewall": False}) == severities() == []

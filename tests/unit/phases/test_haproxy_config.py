@@ -169,6 +169,7 @@ def test_haproxy_takes_the_whole_password_and_nothing_of_it_is_shown(
     try:
         assert answer(port, password) == 200
         assert answer(port, password[:-1]) == 401
+        assert answer(port, password, "/metrics") == 200
     finally:
         server.terminate()
         server.wait(10)
@@ -183,15 +184,44 @@ def test_haproxy_takes_the_whole_password_and_nothing_of_it_is_shown(
         assert change is not None
         shown = [line for line in change.diff.splitlines() if "stats auth" in line]
         assert shown == [f"{sign}stats auth admin:{MASK}" for sign in masked]
+        logins = [line.split(maxsplit=4)[4] for line in change.diff.splitlines() if "insecure-password" in line]
+        assert logins == [MASK, MASK]
 
 
-def answer(port: int, password: str) -> int:
-    """The status of the statistics page for the user `admin`."""
-    login = base64.b64encode(f"admin:{password}".encode()).decode()
+@pytest.mark.parametrize(
+    ("security", "without_login"),
+    [
+        ({}, 401),
+        ({"allow_from": ["10.9.0.0/16"]}, 401),
+        ({"allow_from": ["127.0.0.0/8"]}, 200),
+        ({"firewall": False}, 200),
+    ],
+)
+@pytest.mark.tools
+def test_the_metrics_need_a_login_where_the_firewall_leaves_their_port_open(
+    make: Callable[..., Cluster], context: PhaseContext, tmp_path: Path, security: dict[str, object], without_login: int
+) -> None:
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        port = free.getsockname()[1]
+    server = listening(haproxy_config(make(security=security), context), port, tmp_path)
+    password = context.scraper_password.reveal()
+    try:
+        assert answer(port, "", "/metrics") == without_login
+        assert answer(port, password, "/metrics", "admin-prometheus") == 200
+        assert answer(port, password, "/stats", "admin-prometheus") == 401
+    finally:
+        server.terminate()
+        server.wait(10)
+
+
+def answer(port: int, password: str, path: str = "/stats", user: str = "admin") -> int:
+    """The status of a page for this login."""
+    login = base64.b64encode(f"{user}:{password}".encode()).decode()
     for _ in range(50):
         asked = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
         try:
-            asked.request("GET", "/stats", headers={"Authorization": f"Basic {login}"})
+            asked.request("GET", path, headers={"Authorization": f"Basic {login}"})
             return asked.getresponse().status
         except ConnectionRefusedError:
             time.sleep(0.1)

@@ -104,7 +104,7 @@ def test_a_port_that_the_master_needs_otherwise_is_refused(load, setting):
 
 
 def test_firewalls_open_the_web_ports_and_guard_the_statistics(load):
-    cluster = load(ON_MASTER).cluster
+    cluster = load(ON_MASTER + "security: {firewall: true}\n").cluster
     assert any(
         one.servers == ("10.0.0.11",) and one.clients == (CLIENTS,) and 443 in one.ports for one in services(cluster)
     )

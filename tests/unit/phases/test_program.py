@@ -182,6 +182,7 @@ def test_without_a_load_balancer_the_only_master_is_the_endpoint(
         "monitoring",
         "backup",
         "firewall",
+        "firewall-kept",
         "record",
     }
     assert not steps[StepId("control-plane", "m")].after
@@ -201,8 +202,10 @@ def test_with_unattended_upgrades_left_alone_our_files_are_removed(
 
 
 def test_the_program_is_one_page() -> None:
-    assert [phase.__name__ for phase in INSTALL][:5] == [
+    assert [phase.__name__ for phase in INSTALL][:7] == [
         "hosts_phase",
+        "firewall_phase",
+        "firewall_kept_phase",
         "encryption_key_phase",
         "runtime_phase",
         "lb_phase",

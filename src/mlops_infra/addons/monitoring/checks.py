@@ -163,16 +163,16 @@ def _deprecated(view: View, _: str) -> Verdict:
 
 @Check.named("exposure.monitoring", Severity.WARNING, scope="cluster", advice=True)
 def _open(view: View, _: str) -> Verdict:
-    """Who can read Prometheus? Without `monitoring.login`, Prometheus' node port is open to everyone who can reach a
-    node."""
-    if not view.cluster.has_monitoring or view.cluster.security.firewall or view.cluster.has_monitoring_login:
+    """Who can read Prometheus? Without `monitoring.login` and the firewall, Prometheus' node port is open to
+    everyone who can reach a node."""
+    if not view.cluster.has_monitoring or view.cluster.security.has_firewall or view.cluster.has_monitoring_login:
         return OK
     port = view.cluster.monitoring.prometheus.node_port
     return Finding(
         f"all metrics are readable without a login at Prometheus' node port {port} on every node",
         "",
         "node ports accept every client; Prometheus has no login, Grafana has one",
-        "`monitoring.login.enabled: true` or `security.firewall: true` in cluster.yaml, then mlops-infra up",
+        "in cluster.yaml set `monitoring.login.enabled: true` or remove `security.firewall`, then mlops-infra up",
     )
 
 

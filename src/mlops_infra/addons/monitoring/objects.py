@@ -65,7 +65,7 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
     objects += _exporters(cluster)
     objects += with_login(cluster, alertmanager)
     # After Alertmanager: an alert that does not reach it is sent again only after a minute.
-    objects += prometheus_objects(cluster, given.rules, scrape_files(cluster, given.secrets))
+    objects += prometheus_objects(cluster, given.rules, scrape_files(cluster, context))
     objects += grafana_objects(cluster, context, _mark(context, grafana))
     if cluster.has_monitoring_standby:
         objects += _failover(cluster)

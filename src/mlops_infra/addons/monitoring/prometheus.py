@@ -10,7 +10,7 @@ from mlops_infra.addons.logging.shared import NAMESPACE as LOGS
 from mlops_infra.addons.logging.shared import has_store
 from mlops_infra.addons.monitoring.alert_rules import alert_rules
 from mlops_infra.addons.monitoring.login import NAMESPACE, PASSWORD_FILE, protected_url, with_login
-from mlops_infra.addons.monitoring.scrape import scrape_config
+from mlops_infra.addons.monitoring.scrape import HAPROXY_PASSWORD, MOUNT, scrape_config
 from mlops_infra.addons.monitoring.standby import entry_services, instances
 from mlops_infra.core import bracketed
 from mlops_infra.model.cluster import Cluster
@@ -33,7 +33,7 @@ _SCRAPE_TIMEOUT = 10
 def prometheus_objects(
     cluster: Cluster, own_rules: Mapping[str, str], logins: Mapping[str, str] | None = None
 ) -> tuple[dict[str, Any], ...]:
-    """`logins`: the files of `monitoring.scrape`. Prometheus reads them for each scrape, so they need no restart."""
+    """`logins`: the files of `scrape_files`. Prometheus reads them for each scrape, so they need no restart."""
     settings = cluster.monitoring.prometheus
     config, rules = prometheus_config(cluster), alert_rules(cluster, own_rules)
     rule_maps, volume = config_maps("prometheus-rules", NAMESPACE, rules, "rules")
@@ -65,6 +65,8 @@ def prometheus_config(cluster: Cluster) -> str:
         balancers=[(bracketed(h.node_address), h.name) for h in cluster.hosts.lb],
         haproxy_hosts=[(bracketed(h.node_address), h.name) for h in haproxy_hosts(cluster)],
         stats_port=cluster.lb.stats.port,
+        haproxy_user=cluster.lb.stats.scraper,
+        haproxy_password_file=f"{MOUNT}/{HAPROXY_PASSWORD}",
         exposed=cluster.security.expose_metrics,
         adopted=cluster.is_adopted,
         strict=is_strict,

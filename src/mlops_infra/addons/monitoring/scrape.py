@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
-from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.sections.scrape import ScrapeJob
+from mlops_infra.phases.context import PhaseContext
 
-__all__ = ["MOUNT", "scrape_config", "scrape_files", "scrape_secret"]
+__all__ = ["HAPROXY_PASSWORD", "MOUNT", "scrape_config", "scrape_files", "scrape_secret"]
 
 MOUNT = "/etc/prometheus/scrape"
 """Logins are files of a Secret: everybody who reaches Prometheus can read its configuration."""
+HAPROXY_PASSWORD = "haproxy"  # noqa: S105 - the name of a file
 
 
 def scrape_secret(job: ScrapeJob, what: str) -> str:
@@ -20,9 +21,14 @@ def scrape_secret(job: ScrapeJob, what: str) -> str:
     return f"scrape-{job.name}-{what}"
 
 
-def scrape_files(cluster: Cluster, secrets: Mapping[str, Secret]) -> dict[str, str]:
+def scrape_files(cluster: Cluster, context: PhaseContext) -> dict[str, str]:
+    """Returns the logins of these jobs and that of HAProxy, by the names of their files."""
+    secrets = context.monitoring.secrets
     names = (scrape_secret(job, what) for job in cluster.monitoring.scrape for what in ("password", "token", "ca"))
-    return {name: secrets[name].reveal() for name in names if name in secrets}
+    files = {name: secrets[name].reveal() for name in names if name in secrets}
+    if haproxy_hosts(cluster):
+        files[HAPROXY_PASSWORD] = context.scraper_password.reveal()
+    return files
 
 
 def scrape_config(job: ScrapeJob, *, is_strict: bool) -> dict[str, Any]:

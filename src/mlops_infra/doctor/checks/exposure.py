@@ -43,13 +43,13 @@ double quotes of sh. Kubernetes 1.30 and later."""
 def _exposure(view: View, _: str) -> Verdict:
     """Who can read the control plane's metrics? Monitoring needs these ports, which the CIS benchmark wants closed
     (1.3.7, 1.4.2)."""
-    if not view.cluster.security.expose_metrics or view.cluster.security.firewall:
+    if not view.cluster.security.expose_metrics or view.cluster.security.has_firewall:
         return OK
     return Finding(
         "the control plane's metrics are readable from the nodes' network (ports 2381, 10257, 10259)",
         "",
         "Prometheus reads them; etcd's metrics are not encrypted",
-        "`security.expose_metrics: false` in cluster.yaml, or `security.firewall: true`",
+        "in cluster.yaml remove `security.firewall: false`, or set `security.expose_metrics: false`",
     )
 
 

@@ -115,7 +115,8 @@ def check_load_balancer(cluster: Cluster) -> Iterator[ConfigFinding]:
     if lb.external and hosts.lb:
         message = "`lb.external` cannot be combined with `hosts.lb`"
         yield ConfigFinding(("lb", "external"), message, "remove one of the two")
-    if lb.external and not is_address(lb.external) and cluster.security.firewall and not cluster.security.allow_from:
+    security = cluster.security
+    if lb.external and not is_address(lb.external) and security.has_strict_firewall and not security.allow_from:
         message = f"the firewall does not know the addresses of {lb.external}, and blocks its way to the node ports"
         hint = "add them to `security.allow_from` if web traffic comes from there"
         yield ConfigFinding(("lb", "external"), message, hint, warning=True)

@@ -20,6 +20,11 @@ class Stats(Section):
     user: LoginName = "admin"
     password: SecretSource = SecretSource(generate=True)
 
+    @property
+    def scraper(self) -> str:
+        """The user with which Prometheus reads `/metrics` on this port."""
+        return f"{self.user}-prometheus"
+
 
 class Ingress(Section):
     http_port: Port = 80

@@ -109,9 +109,12 @@ class HealthCount(NamedTuple):
 
 
 class HostPort(NamedTuple):
-    """A TCP port. Pods read `scraped` ones; nodes ask for `health`, and talk to `peers`, also by UDP."""
+    """A TCP port. Pods read `scraped` ones; nodes ask for `health`, and talk to `peers`, also by UDP.
 
-    use: Literal["scraped", "health", "peers"]
+    A `page` is a node port without a login.
+    """
+
+    use: Literal["scraped", "health", "peers", "page"]
     number: int
     title: str = ""
     must_be_free: bool = False
@@ -171,7 +174,7 @@ class UsesPorts(Addon):
     """It listens on hosts or connects to them. Preflight tests that, and the firewall allows it."""
 
     def ports(self, cluster: Cluster, role: str) -> Iterable[HostPort]:
-        """Its ports on hosts of this role. The firewall also asks while it is off."""
+        """Its ports on hosts of this role. The strict firewall also asks while it is off."""
         return ()
 
     def scraped_ports(self, cluster: Cluster, role: str) -> Iterable[int]:

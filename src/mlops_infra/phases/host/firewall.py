@@ -30,14 +30,12 @@ from mlops_infra.core import (
 )
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.phases.joins import join_of
-from mlops_infra.phases.preflight.ports import guarded_ports
+from mlops_infra.phases.host.firewall_rules import rules
 from mlops_infra.render import render
-from mlops_infra.resources import File, Missing, Packages, UnitState, daemon_reload
+from mlops_infra.resources import File, Missing, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["KeptRules", "TrialRules", "firewall_kept_phase", "firewall_phase", "rules"]
+__all__ = ["KeptRules", "TrialRules", "firewall_kept_phase", "firewall_phase", "firewall_steps"]
 
 NAME, KEPT_NAME = "firewall", "firewall-kept"
 SECONDS = 30
@@ -50,27 +48,29 @@ _RUN = "/run/mlops-infra/firewall"
 _TRIAL = f"{_RUN}/rules.nft"
 _KEPT = "/etc/mlops-infra/firewall.nft"
 _OPERATORS = "/etc/mlops-infra/firewall-operators"
+_PEERS = "/etc/mlops-infra/firewall-peers"
+"""The nodes that the pod network knows. They include those that cluster.yaml does not name."""
+_PEERS_UNIT = "mlops-infra-firewall-peers.service"
 _STATE = Command("firewall", f"[ -x {_SCRIPT} ] || exit 3\nexec {_SCRIPT} state\n")
 
 
 def firewall_phase(cluster: Cluster, _: PhaseContext) -> Phase:
-    """The last phase of every host, so that all that the rules could block has worked before. Removed when disabled."""
+    """Loads the rules before a host joins, so that it is never open. Removes them where the firewall is declined."""
     steps = tuple(
         Step(
             NAME,
             host.name,
-            _resources(cluster, host) if cluster.security.firewall else _absent(),
+            _resources(cluster, host) if cluster.security.has_firewall else _absent(),
             needs=frozenset({StepId("hosts", host.name)}),
-            after=_joined(cluster, host) if cluster.security.firewall else frozenset(),
         )
         for host in cluster.all_hosts
     )
-    return Phase(NAME, "Firewall", steps, FailurePolicy(0.0))
+    return Phase(NAME, "Firewall", steps, FailurePolicy(0.5))
 
 
 def firewall_kept_phase(cluster: Cluster, _: PhaseContext) -> Phase:
     """Proves with a new connection that the rules let the workstation in. Otherwise the host removes them itself."""
-    hosts = cluster.all_hosts if cluster.security.firewall else ()
+    hosts = cluster.all_hosts if cluster.security.has_firewall else ()
     steps = tuple(
         Step(
             KEPT_NAME,
@@ -81,20 +81,14 @@ def firewall_kept_phase(cluster: Cluster, _: PhaseContext) -> Phase:
         )
         for host in hosts
     )
-    return Phase(KEPT_NAME, "Firewall kept", steps)
+    return Phase(KEPT_NAME, "Firewall kept", steps, FailurePolicy(1.0))
 
 
-def rules(cluster: Cluster, host: Host) -> str:
-    """The nftables table of one host. The host itself adds addresses to the sets `operators4` and `operators6`."""
-    guards = tuple(guarded_ports(cluster, cluster.role(host.name)))
-    return render(
-        "firewall/rules.nft.j2",
-        sets=[(f"{name}{family}", found) for name, all in _sets(cluster) for family, found in _families(all)],
-        guards=guards,
-        chains=list(dict.fromkeys(guard.peers for guard in guards)),
-        pod_cidr=cluster.network.pod_cidr,
-        has_flannel=cluster.network.is_ours,
-    )
+def firewall_steps(cluster: Cluster, hosts: Iterable[str]) -> frozenset[StepId]:
+    """Returns the steps after which these hosts admit all hosts of cluster.yaml."""
+    if not cluster.security.has_firewall:
+        return frozenset()
+    return frozenset(StepId(KEPT_NAME, name) for name in hosts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,18 +151,38 @@ class KeptRules:
 
 
 def _resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
+    is_strict = cluster.security.has_strict_firewall
     script = render(
         "firewall/firewall.sh.j2",
-        run=_RUN, trial=_TRIAL, kept=_KEPT, people=_OPERATORS, seconds=SECONDS, most_people=_MAX_OPERATORS,
-    )  # fmt: skip
-    unit = render("firewall/firewall.service.j2", script=_SCRIPT)
-    return (
-        Packages("firewall", {"nftables": None}),
-        File(_SCRIPT, script, mode=0o755),
-        File(f"/etc/systemd/system/{_UNIT}", unit, notifies=(daemon_reload(),)),
-        UnitState(_UNIT, enabled=True),
-        TrialRules(rules(cluster, host)),
+        run=_RUN,
+        trial=_TRIAL,
+        kept=_KEPT,
+        people=_OPERATORS,
+        peers=_PEERS,
+        seconds=SECONDS,
+        most_people=_MAX_OPERATORS,
+        learns_operators=is_strict,
+        pod_cidr=cluster.network.pod_cidr,
     )
+    is_node = host in cluster.nodes
+    restart = restart_unit(_PEERS_UNIT)
+    resources: list[Resource] = [
+        Packages("firewall", {"nftables": None}),
+        File(_SCRIPT, script, mode=0o755, notifies=(restart,) if is_node else ()),
+        _unit_file(_UNIT, "firewall"),
+        _unit_file("nftables.service.d/mlops-infra.conf", "after-nftables"),
+        UnitState(_UNIT, enabled=True),
+    ]
+    if is_node:
+        resources += [_unit_file(_PEERS_UNIT, "peers", restart), UnitState(_PEERS_UNIT, enabled=True, active=True)]
+    if not is_strict:
+        resources.append(Missing(_OPERATORS))
+    return (*resources, TrialRules(rules(cluster, host)))
+
+
+def _unit_file(name: str, template: str, *handlers: Handler) -> File:
+    text = render(f"firewall/{template}.service.j2", script=_SCRIPT)
+    return File(f"/etc/systemd/system/{name}", text, notifies=(daemon_reload(), *handlers))
 
 
 def _absent() -> tuple[Resource, ...]:
@@ -183,33 +197,9 @@ def _absent() -> tuple[Resource, ...]:
         Missing(f"/etc/systemd/system/{_UNIT}", notifies=(gone, daemon_reload())),
         Missing(_KEPT, notifies=(gone,)),
         Missing(_OPERATORS),
+        Missing(_PEERS),
         Missing(_SCRIPT),
     )
-
-
-def _joined(cluster: Cluster, host: Host) -> frozenset[StepId]:
-    """The step that makes the host part of the platform. The rules come after it, so that they cannot disturb it."""
-    return frozenset({StepId("lb", host.name) if host in cluster.hosts.lb else join_of(cluster, host)})
-
-
-def _sets(cluster: Cluster) -> Iterable[tuple[str, list[str]]]:
-    masters, nodes = _addresses(cluster.hosts.masters), _addresses(cluster.nodes)
-    hosts = _addresses(cluster.all_hosts)
-    # A virtual address or an external load balancer also connects to the nodes.
-    others = (cluster.lb.vip.address if cluster.lb.vip else "", cluster.lb.external or "")
-    hosts += [address for address in others if is_address(address)]
-    yield from (("masters", masters), ("nodes", nodes), ("hosts", list(dict.fromkeys(hosts))))
-    yield "operators", list(cluster.security.allow_from)
-
-
-def _addresses(hosts: Iterable[Host]) -> list[str]:
-    """Both addresses of hosts that have two: routing decides which one a packet has."""
-    return list(dict.fromkeys(a for host in hosts for a in (host.node_address, host.address) if is_address(a)))
-
-
-def _families(addresses: list[str]) -> Iterable[tuple[str, list[str]]]:
-    yield "4", [a for a in addresses if ":" not in a]
-    yield "6", [a for a in addresses if ":" in a]
 
 
 def _state(facts: Facts) -> dict[str, str]:

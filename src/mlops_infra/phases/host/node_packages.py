@@ -23,9 +23,11 @@ def kubernetes_packages(cluster: Cluster) -> Globs:
 
 def later_packages(cluster: Cluster, *, is_node: bool) -> Globs:
     """Packages to install together with the base packages. Not HAProxy: its limits must be set before it starts."""
-    time: Globs = {}
+    common: dict[str, str | None] = {}
     if cluster.host.time_sync not in ("auto", "none"):
-        time = {time_service(cluster.host.time_sync)[0]: None}
+        common[time_service(cluster.host.time_sync)[0]] = None
+    if cluster.security.has_firewall:
+        common["nftables"] = None
     if not is_node:
-        return time
-    return {**time, **containerd_packages(cluster), **kubernetes_packages(cluster)}
+        return common
+    return {**common, **containerd_packages(cluster), **kubernetes_packages(cluster)}

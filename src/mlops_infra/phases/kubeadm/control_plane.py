@@ -9,6 +9,7 @@ from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
 from mlops_infra.phases.addon.capabilities import added_to
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.host.firewall import firewall_steps
 from mlops_infra.phases.host.only_where import OnlyWhere
 from mlops_infra.phases.kubeadm.approver import approver_resources
 from mlops_infra.phases.kubeadm.config import api_server, init_yaml, join_document
@@ -78,12 +79,14 @@ def _join_step(cluster: Cluster, host: Host, seed: str, previous: str) -> Step:
         host.name, host.node_address, "master", api_server(cluster), document, taints, MASTER_PORT,
         () if cluster.is_adopted else flags, DEFAULT_PATHS,
     )  # fmt: skip
+    # etcd on the other masters must admit this one.
+    admitted = firewall_steps(cluster, [master.name for master in cluster.hosts.masters])
     return Step(
         NAME,
         host.name,
         operations=(kubeadm_join(joiner, seed=seed, kubernetes=cluster.versions.kubernetes),),
-        needs=frozenset({StepId(MASTERS, host.name), StepId(NAME, seed)}),
-        after=frozenset({StepId(NAME, previous), StepId("settings", API)}),
+        needs=frozenset({StepId(MASTERS, host.name), StepId(NAME, seed)}) | firewall_steps(cluster, [host.name, seed]),
+        after=frozenset({StepId(NAME, previous), StepId("settings", API)}) | admitted,
     )
 
 

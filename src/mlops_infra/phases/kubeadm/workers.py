@@ -6,6 +6,7 @@ from mlops_infra.core import FailurePolicy, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_join
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.host.firewall import firewall_steps
 from mlops_infra.phases.kubeadm.config import api_server, join_document
 from mlops_infra.phases.kubeadm.first_master import seed_of
 
@@ -27,7 +28,8 @@ def workers_phase(cluster: Cluster, context: PhaseContext) -> Phase:
                     kubernetes=cluster.versions.kubernetes,
                 ),
             ),
-            needs=frozenset({StepId("runtime", host.name), StepId("control-plane", seed)}),
+            needs=frozenset({StepId("runtime", host.name), StepId("control-plane", seed)})
+            | firewall_steps(cluster, [host.name]),
         )
         for host in cluster.hosts.workers
     )

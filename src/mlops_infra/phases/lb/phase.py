@@ -122,6 +122,11 @@ def _render(
         stats_port=lb.stats.port,
         stats_user=lb.stats.user,
         stats_password=context.stats_password.reveal(),
+        # The default firewall leaves this port open for the statistics page.
+        metrics_need_login=cluster.security.has_firewall and not cluster.security.has_strict_firewall,
+        metrics_open_to=cluster.security.allow_from,
+        scraper=lb.stats.scraper,
+        scraper_password=context.scraper_password.reveal(),
     )
 
 
@@ -142,7 +147,7 @@ def _config_file(text: str) -> File:
         mode=0o640,
         group="haproxy",
         sensitive=True,
-        mask=(r"stats auth [^:\n]+:(.*)",),
+        mask=(r"stats auth [^:\n]+:(.*)", r"insecure-password (.*)"),
         check="haproxy -c -q -f {}",
         notifies=(reload_unit("haproxy.service"),),
     )

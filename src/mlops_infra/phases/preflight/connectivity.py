@@ -44,9 +44,9 @@ def _between_hosts(cluster: Cluster, host: str, reports: Mapping[str, HostReport
     blocked: dict[tuple[str, str], list[str]] = {}
     unknown = []
     for address, port, outcome in reports[host].tcp:
-        # Our own firewall drops packets of hosts that are not in its rules yet. `up` adds them at the end of the run.
+        # Our own firewall drops packets of hosts that are not in its rules yet. `up` adds them before they join.
         other = reports.get(names.get(address, ""))
-        has_firewall = cluster.security.firewall and port not in (MASTER_PORT, cluster.lb.api_port)
+        has_firewall = cluster.security.has_firewall and port not in (MASTER_PORT, cluster.lb.api_port)
         is_ours = has_firewall and other is not None and other.prepared
         if outcome == "blocked" or (outcome == "timeout" and not is_ours):
             blocked.setdefault((address, outcome), []).append(str(port))

@@ -20,6 +20,7 @@ from mlops_infra.phases.addon.registry import having
 __all__ = [
     "CLIENTS",
     "KUBELET_PORT",
+    "NODE_PORTS",
     "Guarded",
     "Peers",
     "Service",
@@ -85,12 +86,18 @@ def needed_ports(cluster: Cluster, role: Role) -> frozenset[int]:
 
 def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
     """The ports of a host of this role that are not open to all. SSH, the API and the ports of ingress are open."""
-    of_addons = [port for addon in having(UsesPorts) for port in addon.ports(cluster, role)]
+    is_strict = cluster.security.has_strict_firewall
+    if is_strict:
+        of_addons = [port for addon in having(UsesPorts) for port in addon.ports(cluster, role)]
+    else:
+        # While an add-on is off, its port may belong to another program of the site.
+        of_addons = _addon_ports(cluster, role)
     metrics = [port.number for port in of_addons if port.use == "scraped"]
-    if role == "lb" or (role == "master" and cluster.lb.on_master):
+    if is_strict and (role == "lb" or (role == "master" and cluster.lb.on_master)):
         yield Guarded("statistics", (str(cluster.lb.stats.port),), ("hosts", "pods"))
     if role == "lb":
-        yield Guarded("metrics", tuple(map(str, metrics)), ("nodes", "pods"))
+        if metrics:
+            yield Guarded("metrics", tuple(map(str, metrics)), ("nodes", "pods"))
         return
     metrics.append(_PROXY_METRICS)
     if role == "master":
@@ -103,7 +110,10 @@ def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
     if cluster.network.has_tunnel:
         yield Guarded("Flannel", (str(_VXLAN),), ("nodes",), ("udp",))
     yield from (Guarded(p.title, (str(p.number),), ("nodes",)) for p in of_addons if p.use == "health")
-    yield Guarded("node ports", (NODE_PORTS,), ("hosts", "pods"), ("tcp", "udp"))
+    if is_strict:
+        yield Guarded("node ports", (NODE_PORTS,), ("hosts", "pods"), ("tcp", "udp"))
+    else:
+        yield from (Guarded(p.title, (str(p.number),), ("hosts", "pods")) for p in of_addons if p.use == "page")
 
 
 def tcp_targets(cluster: Cluster, host: Host) -> tuple[tuple[str, int], ...]:

@@ -77,7 +77,7 @@ class HostReport:
     docker_networks: tuple[tuple[str, str], ...] = ()
     """Docker's bridges, each with its address and prefix."""
     docker_ports: tuple[tuple[str, int], ...] = ()
-    """Protocol and number of the ports that Docker publishes. Only read with `security.firewall`."""
+    """Protocol and number of the ports that Docker publishes. Not read with `security.firewall: false`."""
     has_firewall: bool = False
     """Such a host has the rules of `security.firewall` already."""
 

@@ -58,7 +58,7 @@ def used_script(cluster: Cluster, host: Host) -> str:
     wanted = {
         "haproxy": host in haproxy_hosts(cluster),
         "keepalived": role == "lb" and cluster.lb.vip is not None,
-        "nftables": cluster.security.firewall,
+        "nftables": cluster.security.has_firewall,
         "age": role == "master" and cluster.backup.schedule.enabled,
         **dict.fromkeys(of_addons, True),
         "curl": uses_curl,
@@ -75,7 +75,7 @@ def used_script(cluster: Cluster, host: Host) -> str:
         root=root,
         directories=(*([root] if root else ()), *(["/var/lib/etcd"] if role == "master" else ())),
         uses_curl=uses_curl,
-        has_firewall=cluster.security.firewall,
+        has_firewall=cluster.security.has_firewall,
         gets_haproxy=role == "master" and cluster.lb.on_master,
     )
 
