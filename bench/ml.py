@@ -187,6 +187,8 @@ def main() -> int:
         "monitoring": {"enabled": True, "replicas": 2, "receivers": receivers},
     }
     started, late = measured({"first up": first_up})
+    # The figures without the ingress need a route from the LAN to the pods.
+    settings |= {"security": {"firewall": False}, "network": {"policies": False}}
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
         time.sleep(20)
         without = seconds_of_up(lab)

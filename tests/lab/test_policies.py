@@ -9,9 +9,6 @@ from failure_site import configure
 from ml_site import DOMAIN, HOSTS, User, ml_platform, series, up
 from platform_lab import wait_for
 
-from mlops_infra.addons.policies.objects import PRIVATE_PORTS
-from mlops_infra.phases.addon.registry import addons
-
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
@@ -21,6 +18,8 @@ pytestmark = [
 
 NODES = {"master-1": "10.119.42.11", "worker-1": "10.119.42.21"}
 OWN, NODE_PORT, INGRESS, GATEWAY = 8000, 8001, 8002, 15080
+WITHOUT_NAMES = "alertmanager|coredns|grafana|metallb"
+"""The jobs whose metrics name no team, or need a login."""
 SERVER = f"""
 import http.server as web, signal, sys, threading
 class Page(web.BaseHTTPRequestHandler):
@@ -186,16 +185,10 @@ def test_other_teams_reach_the_gateway_of_an_endpoint_and_not_its_program(lab, v
 
 
 def test_only_monitoring_reads_the_metrics_that_name_teams(lab, vision):
-    private = {}
-    for addon in addons():
-        private.setdefault(addon.namespace, set()).update(PRIVATE_PORTS.get(addon.name, ()))
-    pods = json.loads(lab.kubectl("get pods -A --field-selector status.phase=Running -o json"))["items"]
-    targets = [
-        (one["status"]["podIP"], port)
-        for one in pods
-        for port in private.get(one["metadata"]["namespace"], ())
-        if not one["spec"].get("hostNetwork")
-    ]
+    """Of all that Prometheus reads from the platform's pods, so that a new exporter is noticed."""
+    scraped = (one["metric"] for one in series(lab, f'up{{instance=~"10.244.*", job!~"{WITHOUT_NAMES}"}} == 1'))
+    instances = {one["instance"] for one in scraped if one.get("namespace") != "vision"}
+    targets = [(host, int(port)) for host, _, port in (one.partition(":") for one in instances)]
     apply(lab, pod("monitoring", "scraper", "worker-1"))
     address(lab, "monitoring", "scraper")
     assert {port for _, port in reached(lab, "monitoring", "scraper", targets)} >= {8080, 9100, 9445, 10254}
@@ -208,7 +201,6 @@ def test_a_new_pod_is_never_open_and_its_first_connections_succeed(lab, vision):
     apply(lab, pod("vision", "first", "worker-1", CLIENT, json.dumps(targets), "20"))
     lab.kubectl("-n vision wait --for=jsonpath={.status.phase}=Succeeded pod/first --timeout=90s")
     seconds = json.loads(lab.kubectl("-n vision logs first"))
-    print("seconds to the platform and to the team's own pods:", seconds)
     assert max(seconds[:2]) < 1 and max(seconds) < 10
 
     subnet, _, last = lab.kubectl("-n vision get pod first -o jsonpath={.status.podIP}").rpartition(".")

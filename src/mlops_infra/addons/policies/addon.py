@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.policies.host import NO_RULES, hosts_phase
+from mlops_infra.addons.policies.host import hosts_phase
 from mlops_infra.addons.policies.objects import ENFORCER, policies_objects
 from mlops_infra.addons.policies.programs.rules import PREFIX
 from mlops_infra.app.guards.capability import GuardsPlans
@@ -55,8 +55,6 @@ def _reason_to_wait(cluster: Cluster, api: Facts) -> str:
 
 
 class Policies(RunsOnHosts, GuardsPlans, IsMonitored):
-    on_reset = (NO_RULES,)
-
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
         return ("policies",) if cluster.enforces_policies else ()
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from mlops_infra.addons.policies.addon import ADDON, POLICIES
 from mlops_infra.addons.policies.objects import ENFORCER, WRITER
 from mlops_infra.addons.policies.programs.rules import USERS
-from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, api_probes
+from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes
 from mlops_infra.doctor.evidence.addons import LAST, deployment_check
 from mlops_infra.doctor.evidence.needs import workload_needs
-from mlops_infra.doctor.evidence.workloads import NO_API, NODE_CAUSES, api_objects, daemonset_runs
+from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, daemonset_runs
 from mlops_infra.doctor.view import View
 
 __all__ = ["CHECKS"]
