@@ -61,7 +61,8 @@ def test_validate_knows_which_manifests_are_pinned_for_what_is_installed(
         "cluster.yaml:5:60: ingress-nginx 1.12.1 is not supported" in err
         and "did you mean `1.11.5`? supported: 1.11.1, 1.11.5" in err
     )
-    without = "network: {cni: none}\nmetallb: {enabled: false}\ningress: {controller: none}\n"
+    without = "network: {cni: none}\nmetallb: {enabled: false}\n"
+    text = text.replace("controller: nginx", "controller: none")
     (here / "cluster.yaml").write_text(text.replace("lb: {api_port: 0}\n", without))
     assert run(["validate"]) == 0
 

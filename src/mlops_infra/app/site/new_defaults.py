@@ -79,8 +79,10 @@ def unknown_values(record: Record) -> PreflightFinding:
 
 def arriving_findings(context: SiteContext, api: Facts) -> Iterator[PreflightFinding]:
     """Names each default that a running platform gets now, with the key that declines it."""
+    if not context.running:
+        return
     cluster = context.cluster
-    for one in ARRIVING if context.running else ():
+    for one in ARRIVING:
         value = value_of(cluster, one.key)
         had_it = context.running.get(one.key, one.declined_by) != one.declined_by
         if one.key in _SHOWN_BY and api.value(_SHOWN_BY[one.key]) is not None:
