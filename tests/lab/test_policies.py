@@ -8,6 +8,7 @@ import pytest
 from failure_site import configure
 from ml_site import DOMAIN, HOSTS, User, ml_platform, series, up
 from platform_lab import wait_for
+from workbench_site import Member
 
 pytestmark = [
     pytest.mark.lab,
@@ -65,6 +66,20 @@ while not os.path.exists("/tmp/enough"):
     time.sleep(0.1)
 held.sendall(b"GET / HTTP/1.0\\r\\n\\r\\n")
 print(failed, "failed;", held.makefile().read().split()[-2])
+"""
+MEET = """
+    import os, socket, time
+    first = (os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"]))
+    if os.environ["RANK"] == "0":
+        socket.create_server(("", first[1])).accept()
+    else:
+        # Only the pod itself refuses, while its program is starting. A second without an answer is an error.
+        while True:
+            try:
+                socket.create_connection(first, 0.9)
+                break
+            except ConnectionRefusedError:
+                time.sleep(0.1)
 """
 
 
@@ -172,6 +187,19 @@ def test_what_a_team_publishes_is_open_on_these_ports_alone(lab, vision):
         assert "probe_up" in from_the_lan(lab, f"http://{own_address}:{port}/")
         assert reached(lab, "speech", node, node_ports + others) == node_ports
 
+    alias = {
+        "type": "ExternalName",
+        "externalName": "probe-web.vision.svc.cluster.local",
+        "ports": [{"name": "http", "port": 80}],
+    }
+    detour = {"ingressClassName": "nginx", "rules": [{"host": f"probe-speech.{DOMAIN}", "http": {"paths": [path]}}]}
+    of_speech = {"metadata": meta("speech", "probe-web")}
+    apply(lab, published | of_speech | {"spec": alias}, ingress | of_speech | {"spec": detour})
+    time.sleep(5)
+    assert "probe_up" not in from_the_lan(lab, "-H", f"Host: probe-speech.{DOMAIN}", f"https://probe-vision.{DOMAIN}/")
+    mirrored = "nginx.ingress.kubernetes.io/mirror-target=http://probe-web.vision"
+    assert "other teams" in lab.kubectl(f"-n speech annotate ingress probe-web {mirrored} 2>&1 || :")
+
     lab.kubectl("-n vision delete service probe-node")
     wait_for(lambda: reached(lab, "speech", "worker-1", [(one, NODE_PORT) for one in vision]) == [], 30)
 
@@ -255,6 +283,40 @@ def test_nothing_opens_while_the_enforcer_is_down(lab, vision):
         lab.kubectl(patch + shlex.quote('{"spec": {"template": {"spec": {"nodeSelector": null}}}}'))
     wait_for(lambda: reached(lab, "vision", "master-1", late), 90)
     lab.kubectl("-n vision delete pod late")
+
+
+def test_a_restart_of_nftables_opens_nothing(lab, vision):
+    lab.on("worker-1", "systemctl restart nftables")
+    try:
+        assert reached(lab, "speech", "worker-1", [(vision[1], OWN)]) == []
+    finally:
+        lab.on("worker-1", "systemctl stop nftables")
+    targets = [(vision[1], OWN), ("probe-inner.vision", 80)]
+    wait_for(lambda: reached(lab, "vision", "worker-1", targets) == targets, 150)
+
+
+def test_the_ranks_of_a_run_connect_at_their_start(lab, vision):
+    ada = Member.logged_in(lab, "ranks", "operator", "--team", "vision")
+    ada.write("meet.py", MEET)
+    ada("run", "--nodes", "2", "--cpus", "0.05", "--time", "2m", "python", "meet.py", timeout=200)
+
+
+def test_a_release_passes_its_checks_and_another_team_calls_it_by_its_cluster_name(lab, vision):
+    ada = Member.logged_in(lab, "release", "operator", "--team", "vision")
+    ada.write("index.html", "served")
+    small = ("--replicas=1", "--max-replicas=1", "--cpus=0.05")
+    ada("serve", "--name=probe", *small, "--port=8000", "--", "python", "-m", "http.server", "8000", timeout=200)
+    try:
+        call = "import sys, urllib.request as u; "
+        call += "print(u.urlopen(u.Request('http://serve-probe.vision/', None, {'Authorization': input()})).read())"
+        words = shlex.join(["python3", "-c", call])
+        key = ada("key", "probe").stdout.strip()
+        assert "served" in lab.kubectl(f"-n speech exec -i worker-1 -- {words} <<'END'\nBearer {key}\nEND")
+        replica = lab.kubectl("-n vision get pods -l app.kubernetes.io/name=serve-probe -o jsonpath={..status.podIP}")
+        assert reached(lab, "vision", "worker-1", [(replica, OWN)])
+        assert reached(lab, "speech", "worker-1", [(replica, OWN)]) == []
+    finally:
+        ada("stop", "probe", "--yes")
 
 
 def test_the_gate_is_closed_before_the_kubelet_starts(lab, vision):

@@ -159,6 +159,11 @@ class Cluster(Section):
         return self.network.policies
 
     @property
+    def separates_teams(self) -> bool:
+        """Whether there are teams whose pods are closed to others."""
+        return self.enforces_policies and bool(self.teams)
+
+    @property
     def is_compact(self) -> bool:
         """Whether `compact` has an effect."""
         return self.compact and len(self.nodes) == 1

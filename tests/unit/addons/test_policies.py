@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from ml_cluster import cluster
+from mlops_infra.addons.ingress.traefik import objects as traefik_objects
 from mlops_infra.addons.policies.addon import ADDON, POLICIES
 from mlops_infra.addons.policies.host import NO_RULES, hosts_phase
 from mlops_infra.addons.policies.objects import ENFORCER, policies_objects, writer_settings
@@ -213,6 +214,10 @@ def test_the_enforcer_comes_by_default_and_stays_when_users_add_policies():
     assert decided(SITE, "deny-all", enforcer={"kind": "DaemonSet"}) == (True, "")
 
 
+def test_a_deleted_enforcer_returns_although_users_have_policies():
+    assert decided(SITE, "deny-all", "mlops-infra-users") == (True, "")
+
+
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
@@ -234,6 +239,13 @@ def test_the_gate_follows_a_working_enforcer_and_the_removal_follows_its_deletio
     off, *_ = hosts_phase(cluster(network={"policies": False}), None).steps
     assert {step.phase for step in on.needs} == {"hosts", "policies-ready"}
     assert {step.phase for step in off.needs} == {"hosts", "policies"} and off.resources == (NO_RULES,)
+
+
+def test_the_gate_is_loaded_again_whenever_nftables_service_has_deleted_it():
+    step, *_ = hosts_phase(SITE, None).steps
+    (drop_in,) = (one for one in step.resources if "nftables.service.d" in one.id)
+    for moment in ("ExecStartPost", "ExecReload", "ExecStopPost"):
+        assert f"{moment}=-/usr/sbin/nft -f /etc/mlops-infra/pod-gate.nft" in drop_in.data.decode()
 
 
 RULES = """\
@@ -269,3 +281,17 @@ def test_the_script_opens_the_gate_only_for_pods_whose_rules_are_in_force(tmp_pa
         chain = "inet mlops_infra_pods enforced"
         ending = f"flush chain {chain}\nadd rule {chain} ip daddr 10.244.1.7 accept\n"
         assert (tmp_path / "gate").read_text().endswith(ending)
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_limited"),
+    [
+        ({"teams": [{"name": "a"}]}, True),
+        ({}, False),
+        ({"teams": [{"name": "a"}], "network": {"policies": False}}, False),
+    ],
+)
+def test_with_teams_no_ingress_leads_to_an_address_of_its_choice(changes, is_limited):
+    site = cluster(ingress={"controller": "traefik", "domain": "ml.example.org"}, **changes)
+    assert ("disablesvcexternalname=true" in json.dumps(traefik_objects(site))) == is_limited
+    assert ("mirror-target" in json.dumps([one for one in policies_objects(site) if "data" not in one])) == is_limited

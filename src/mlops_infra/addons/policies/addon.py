@@ -32,11 +32,14 @@ _MOST_NAMED = 5
 
 
 def _dormant_policies(api: Facts) -> list[str]:
-    """Returns the policies of others in a cluster without the enforcer, as `NAMESPACE/NAME`."""
+    """Returns the policies of a cluster that has not had the enforcer, as `NAMESPACE/NAME`."""
     if not isinstance(api.answer(ENFORCER), Absent):
         return []
-    listed = (policy["metadata"] for policy in api.value(POLICIES) or ())
-    return sorted(f"{meta['namespace']}/{meta['name']}" for meta in listed if not meta["name"].startswith(PREFIX))
+    listed = [policy["metadata"] for policy in api.value(POLICIES) or ()]
+    # Ours are deleted with the add-on, so somebody has deleted only the enforcer.
+    if any(meta["name"].startswith(PREFIX) for meta in listed):
+        return []
+    return sorted(f"{meta['namespace']}/{meta['name']}" for meta in listed)
 
 
 def _reason_to_wait(cluster: Cluster, api: Facts) -> str:

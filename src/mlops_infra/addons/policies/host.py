@@ -18,6 +18,7 @@ TABLE = "mlops_infra_pods"
 _PHASE = "policies-hosts"
 _UNIT = "mlops-infra-pod-gate.service"
 _RULES = "/etc/mlops-infra/pod-gate.nft"
+_DROP_IN = "/etc/systemd/system/nftables.service.d/mlops-infra-pod-gate.conf"
 _SERVICE = f"""\
 # Written by mlops-infra.
 [Unit]
@@ -32,6 +33,13 @@ ExecStart=/usr/sbin/nft -f {_RULES}
 
 [Install]
 WantedBy=multi-user.target
+"""
+_AFTER_NFTABLES = f"""\
+# Written by mlops-infra: nftables.service deletes all tables, so pods are closed until the enforcer writes again.
+[Service]
+ExecStartPost=-/usr/sbin/nft -f {_RULES}
+ExecReload=-/usr/sbin/nft -f {_RULES}
+ExecStopPost=-/usr/sbin/nft -f {_RULES}
 """
 
 NO_RULES = GuardedCommand(
@@ -61,6 +69,7 @@ def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:
         resources = (
             File(_RULES, gate_rules(cluster)),
             File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(),)),
+            File(_DROP_IN, _AFTER_NFTABLES, notifies=(daemon_reload(),)),
             # Until the next boot the enforcer loads the gate, together with the pods that may pass it.
             UnitState(_UNIT, enabled=True),
         )
