@@ -351,7 +351,9 @@ def test_it_leaves_no_rule_waits_while_policies_are_dormant_and_returns_without_
         lab.config.write_text(before)
     dormant = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": meta("apps", "dormant")}
     apply(lab, dormant | {"spec": {"podSelector": {}}})
-    plan = lab.json("plan")
+    up(lab)
+    assert "apps/dormant" in " ".join(lab.json("plan")["notes"])
+    assert "network-policies" not in lab.kubectl("-n kube-system get daemonsets")
     lab.kubectl("-n apps delete networkpolicy dormant")
     apply(lab, service("probe-node", "named", type="NodePort"))
     port = lab.kubectl("-n vision get service probe-node -o jsonpath={..nodePort}")
@@ -361,5 +363,4 @@ def test_it_leaves_no_rule_waits_while_policies_are_dormant_and_returns_without_
         finally:
             lab.kubectl("-n vision exec master-1 -- touch /tmp/enough")
         assert steady.communicate()[0].strip() == "0 failed; probe_up"
-    assert plan["empty"] and "apps/dormant" in json.dumps(plan)
     assert_closed(lab, vision)
