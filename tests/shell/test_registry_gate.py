@@ -192,6 +192,13 @@ def test_the_catalogue_is_closed_once_there_are_teams(gate, start):
     assert without_teams.push("nodes", "any/name").status == 403
 
 
+def test_a_master_lists_the_catalogue_while_up_has_not_noted_it(start):
+    made = cluster(teams=[{"name": "vision"}])
+    ml = made.ml.with_running(replace(made.ml.running, earlier_images=("vision/*",)))
+    waiting = start(made.model_copy(update={"ml": ml}))
+    assert [waiting.ask(user, "GET", "/v2/_catalog").status for user in ("nodes", VISION)] == [200, 403]
+
+
 @pytest.mark.parametrize(
     "path",
     [

@@ -51,8 +51,13 @@ def test_only_the_images_that_existed_stay_shared_until_the_file_names_others():
 
 
 @pytest.mark.parametrize("catalogue", ["", "<html>", "{}", json.dumps({"repositories": ["a"] * 1000})])
-def test_no_existing_image_is_closed_without_a_complete_list(catalogue):
-    assert running(catalogue=catalogue).ml.running.earlier_images == ("vision", "vision/*", "speech", "speech/*")
+def test_without_a_complete_list_nothing_is_closed_or_noted_and_the_next_plan_asks_again(catalogue):
+    first = running(catalogue=catalogue)
+    assert first.ml.running.earlier_images == ("vision", "vision/*", "speech", "speech/*")
+    assert "`mlops-infra up` again" in remedies(first)
+    assert shared_patterns(running(notes_on_images(first), catalogue=CATALOGUE)) == ["vision/a[.]b"]
+    decided = running(catalogue=catalogue, shared_images=[])
+    assert notes_on_images(decided) == {"earlier_images": "", "image_owners": "speech vision"}
 
 
 def test_the_probe_for_the_catalogue_does_not_make_an_api_that_is_down_seem_to_answer():

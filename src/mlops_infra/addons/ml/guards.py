@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 
 from mlops_infra.addons.ml.dump import DUMP_PODS
 from mlops_infra.addons.ml.garage_nodes import stranded_instances
+from mlops_infra.addons.ml.image_rules import awaits_catalogue
 from mlops_infra.addons.ml.salts import SALTS, Salts, maybe_restored
 from mlops_infra.addons.ml.shared import ROOT, STATE
 from mlops_infra.addons.ml.stages import own_stores
@@ -51,7 +52,11 @@ def _wide_rights(cluster: Cluster) -> Iterator[PreflightFinding]:
     """Says how to narrow what a platform from release 0.5 or earlier has kept."""
     ml = cluster.ml
     teams = set(cluster.team_names)
-    if ml.registry and ml.shared_images is None and (earlier := ml.running.earlier_images):
+    if ml.registry and awaits_catalogue(cluster):
+        brief = "the teams' images are not private yet, because the registry has not listed all that exist"
+        remedy = "run `mlops-infra up` again when it works, or name those that other teams need in `ml.shared_images`"
+        yield PreflightFinding("", "warn", brief, "", remedy)
+    elif ml.registry and ml.shared_images is None and (earlier := ml.running.earlier_images):
         brief = f"every team can still pull all tags of {some_of(earlier)}, from before a team's images were private"
         remedy = "name those that other teams need in `ml.shared_images`, or write `shared_images: []`"
         yield PreflightFinding("", "warn", brief, "", remedy)

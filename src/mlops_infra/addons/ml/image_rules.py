@@ -15,7 +15,7 @@ from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import REPOSITORY
 
-__all__ = ["CATALOGUE_PAGE", "notes_on_images", "owners", "shared_patterns", "with_noted_images"]
+__all__ = ["CATALOGUE_PAGE", "awaits_catalogue", "notes_on_images", "owners", "shared_patterns", "with_noted_images"]
 
 CATALOGUE_PAGE = 1000
 """The most repositories that the registry lists at once."""
@@ -36,8 +36,15 @@ def shared_patterns(cluster: Cluster) -> list[str]:
     return [name.replace(".", "[.]").replace("*", "[^:@]+") for name in names]
 
 
+def awaits_catalogue(cluster: Cluster) -> bool:
+    """Whether the teams' images stay as open as they were, because the registry has not listed the existing ones."""
+    return any("*" in name for name in cluster.ml.running.earlier_images)
+
+
 def notes_on_images(cluster: Cluster) -> dict[str, str]:
     """Returns what the ConfigMap STATE has to remember. The owners are last, because they show that both are there."""
+    if awaits_catalogue(cluster):
+        return {}  # So the next plan asks again.
     return {_EARLIER: " ".join(cluster.ml.running.earlier_images), _OWNERS: " ".join(owners(cluster))}
 
 
@@ -64,5 +71,7 @@ def _repositories_of_teams(cluster: Cluster, catalogue: str) -> list[str]:
     except (ValueError, KeyError, TypeError):
         names = None
     if names is None or len(names) >= CATALOGUE_PAGE:
+        if cluster.ml.shared_images is not None:
+            return []
         return [name for team in cluster.team_names for name in (team, f"{team}/*")]
     return [name for name in names if name.partition("/")[0] in cluster.team_names and re.fullmatch(REPOSITORY, name)]

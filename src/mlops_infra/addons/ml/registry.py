@@ -9,7 +9,7 @@ from ipaddress import ip_network
 from shlex import quote
 
 from mlops_infra.addons.ingress.names import TRANSFER_SECONDS
-from mlops_infra.addons.ml.image_rules import CATALOGUE_PAGE, owners, shared_patterns
+from mlops_infra.addons.ml.image_rules import CATALOGUE_PAGE, awaits_catalogue, owners, shared_patterns
 from mlops_infra.addons.ml.shared import NAMESPACE, Stores, public_host
 from mlops_infra.core import ApiObject, Command, Facts, bracketed
 from mlops_infra.model.cluster import Cluster
@@ -83,7 +83,7 @@ def _node_path(cluster: Cluster) -> str:
 
 
 def catalogue_probes(cluster: Cluster) -> tuple[Command, ...]:
-    """Returns the probe with which a master lists the repositories. Only a registry without the gate tells them."""
+    """Returns the probe with which a master lists the repositories. The gate refuses it once they are noted."""
     if not (cluster.ml.registry and cluster.teams):
         return ()
     path = _node_path(cluster)
@@ -124,6 +124,7 @@ def gate_config(cluster: Cluster, bind: str, registry: str) -> str:
         owners=owners(cluster),
         shared=[f"^{pattern}$" for pattern in shared_patterns(cluster)],
         writers=cluster.ml.image_writers,
+        awaits_catalogue=awaits_catalogue(cluster),
     )
 
 
