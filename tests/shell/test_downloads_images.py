@@ -171,3 +171,5 @@ def test_the_time_limit_follows_the_scale_and_a_refusal_after_it_names_the_setti
 
     (found,) = image_findings(cluster, [ImageNeed(IMAGE, ("m1",))], {}, run)
     assert "no response within 45 s" in found.cause and "timeouts.scale" in found.remedy
+    (found,) = image_findings(cluster, [ImageNeed(IMAGE, ("m1",))], {}, run, is_lab=True)
+    assert "mlops-infra --lab mirror build" in found.remedy

@@ -110,6 +110,10 @@ def test_a_release_that_the_mirror_lacks_is_refused_with_the_command_that_adds_i
     (found,) = world.findings({"kubelet": "1.37.3-*", "containerd.io": "2.3.6-*"}, url=url, codename="noble")
     assert (found.severity, found.brief) == ("refuse", "the mirror has no packages for noble, the release of this host")
     assert "mlops-infra mirror build --from upstream --release noble" in found.remedy
+    (found,) = package_findings(
+        world.cluster, world.offer({"kubelet": "1.37.3-*"}, url=url, codename="trixie"), is_lab=True
+    )
+    assert "mlops-infra --lab mirror build" in found.remedy
 
 
 def test_the_login_of_a_mirror(world):

@@ -64,6 +64,7 @@ class Wall:
             most_people=2,
             learns_operators=is_strict,
             pod_cidr="10.244.0.0/16",
+            service_cidr="10.96.0.0/16",
         )
         self.script = base / "firewall"
         self.script.write_text(script.replace("PATH=/usr/sbin", f"PATH={tools}:/usr/sbin", 1))

@@ -9,13 +9,16 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 import uuid
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.firewall_rules import rules
+from mlops_infra.render import render
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not shutil.which("nft") or not shutil.which("ip"), reason="needs root, nft and iproute2"
@@ -23,12 +26,14 @@ pytestmark = pytest.mark.skipif(
 HOST, NODE, STRANGER = "10.99.0.1", "10.99.0.2", "10.99.0.4"
 POD, OTHER_POD, NO_POD, CONTAINER = "10.244.0.5", "10.244.1.5", "10.244.200.5", "172.17.0.2"
 SERVICE, SITE_SERVER, BALANCED = "10.96.0.10", "10.96.7.7", "10.99.0.100"
+VPN, IPVS_SERVICE = "10.96.9.5", "10.96.0.11"
+"""Two local addresses of the host in the range of Services."""
 NETWORK = f"""
-ip -n $host link add lan type bridge
-ip -n $host addr add {HOST}/24 dev lan
-ip -n $host link set lan up
+ip -n $host link add br-lan type bridge
+ip -n $host addr add {HOST}/24 dev br-lan
+ip -n $host link set br-lan up
 ip -n $host link set lo up
-ip netns exec $host sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.lan.rp_filter=0
+ip netns exec $host sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.br-lan.rp_filter=0
 ip -n $host route add default via {STRANGER}
 ip -n $host route add 10.244.1.0/24 via {NODE}
 attach() {{ # namespace, the host's end, address, gateway
@@ -45,8 +50,12 @@ attach $node to-node {NODE} {HOST}
 attach $stranger to-stranger {STRANGER} {HOST}
 ip -n $host addr add 10.244.0.1/24 dev cni0
 ip -n $host addr add 172.17.0.1/24 dev docker0
-ip -n $host link set to-node master lan
-ip -n $host link set to-stranger master lan
+ip -n $host link set to-node master br-lan
+ip -n $host link set to-stranger master br-lan
+ip -n $host link add vpn type veth peer name kube-ipvs0
+ip -n $host link set vpn up
+ip -n $host addr add {VPN}/32 dev vpn
+ip -n $host addr add {IPVS_SERVICE}/32 dev kube-ipvs0
 ip -n $node addr add {OTHER_POD}/32 dev lo
 ip -n $stranger addr add {NO_POD}/32 dev lo
 ip -n $stranger addr add {SITE_SERVER}/32 dev lo
@@ -57,7 +66,7 @@ table ip translations {{
     type nat hook prerouting priority dstnat;
     ip daddr {{ {SERVICE}, {BALANCED} }} tcp dport 80 dnat to {POD}:8000
     ip daddr {HOST} tcp dport 30080 dnat to {POD}:8000
-    ip daddr {HOST} tcp dport 8080 dnat to {CONTAINER}:80
+    ip daddr {{ {HOST}, {VPN} }} tcp dport 8080 dnat to {CONTAINER}:80
   }}
   chain after {{
     type nat hook postrouting priority srcnat;
@@ -93,11 +102,7 @@ CLOSED: list[Attempt] = [
     (STRANGER, HOST, 2381),
     (STRANGER, HOST, 9100),
     (STRANGER, "172.17.0.1", 9100),
-    (CONTAINER, POD, 8000),
-    (CONTAINER, OTHER_POD, 8000),
-    (CONTAINER, SERVICE, 80),
-    (CONTAINER, HOST, 9100),
-    (CONTAINER, NODE, 9100),
+    (STRANGER, IPVS_SERVICE, 80),
     (POD, HOST, 2379),
 ]
 FORGED: list[Attempt] = [(NO_POD, POD, 8000), (NO_POD, SERVICE, 80), (NO_POD, HOST, 9100)]
@@ -113,15 +118,22 @@ OPEN: list[Attempt] = [
     (STRANGER, HOST, 22),
     (STRANGER, HOST, 8080),
     (STRANGER, BALANCED, 80),
+    (STRANGER, VPN, 22),
+    (STRANGER, VPN, 8080),
+    (CONTAINER, POD, 8000),
+    (CONTAINER, OTHER_POD, 8000),
+    (CONTAINER, SERVICE, 80),
+    (CONTAINER, NODE, 9100),
     (CONTAINER, STRANGER, 9100),
     (CONTAINER, SITE_SERVER, 443),
     (CONTAINER, NODE, 30080),
 ]
-NODE_PORT = (STRANGER, HOST, 30080)
+CLOSED_IF_STRICT: list[Attempt] = [(STRANGER, HOST, 30080), (CONTAINER, HOST, 9100)]
 
 
 class Site:
-    def __init__(self) -> None:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
         word = uuid.uuid4().hex[:6]
         self.names = {place: f"fw-{word}-{place}" for place in PLACES.values()}
 
@@ -133,8 +145,15 @@ class Site:
     def load(self, **sections: object) -> None:
         hosts = {"masters": [{"name": "m", "address": HOST}], "workers": [{"name": "w", "address": NODE}]}
         cluster = Cluster.model_validate({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, **sections})
-        command = ["ip", "netns", "exec", self.names["host"], "nft", "-f", "-"]
-        subprocess.run(command, input=rules(cluster, cluster.nodes[0]), text=True, check=True)
+        (self.folder / "kept").write_text(rules(cluster, cluster.nodes[0]))
+        paths = {name: str(self.folder / name) for name in ("run", "trial", "kept", "people", "peers")}
+        ranges = {"pod_cidr": cluster.network.pod_cidr, "service_cidr": cluster.network.service_cidr}
+        script = render("firewall/firewall.sh.j2", **paths, **ranges, seconds=30, learns_operators=False)
+        (self.folder / "script").write_text(script)
+        subprocess.run(self.command("load"), check=True)
+
+    def command(self, word: str) -> list[str]:
+        return ["ip", "netns", "exec", self.names["host"], "sh", str(self.folder / "script"), word]
 
     def reached(self, attempts: list[Attempt]) -> list[Attempt]:
         """Returns the attempts that got an answer."""
@@ -151,8 +170,8 @@ class Site:
 
 
 @pytest.fixture
-def site() -> Iterator[Site]:
-    made = Site()
+def site(tmp_path: Path) -> Iterator[Site]:
+    made = Site(tmp_path)
     try:
         made.build()
         yield made
@@ -162,15 +181,15 @@ def site() -> Iterator[Site]:
 
 
 def test_by_default_only_the_cluster_reaches_pods_services_and_metrics(site: Site) -> None:
-    everything = [*CLOSED, *FORGED, *OPEN, NODE_PORT]
+    everything = [*CLOSED, *FORGED, *OPEN, *CLOSED_IF_STRICT]
     assert site.reached(everything) == everything, "without the rules"
     site.load()
-    assert site.reached(everything) == [*OPEN, NODE_PORT]
+    assert site.reached(everything) == [*OPEN, *CLOSED_IF_STRICT]
 
 
 def test_the_strict_firewall_also_closes_node_ports(site: Site) -> None:
     site.load(security={"firewall": True})
-    assert site.reached([*CLOSED, *FORGED, *OPEN, NODE_PORT]) == OPEN
+    assert site.reached([*CLOSED, *FORGED, *OPEN, *CLOSED_IF_STRICT]) == OPEN
 
 
 def test_allow_from_opens_the_ports_of_hosts_but_no_pod(site: Site) -> None:
@@ -191,3 +210,23 @@ def test_the_port_of_an_add_on_that_is_off_stays_open(site: Site) -> None:
     site.load(monitoring={"enabled": False})
     exporter = (STRANGER, HOST, 9100)
     assert site.reached([exporter, (STRANGER, HOST, 10250)]) == [exporter]
+
+
+def test_later_networks_of_docker_and_later_addresses_are_admitted(site: Site) -> None:
+    def ip(line: str) -> None:
+        subprocess.run(["ip", "-n", site.names["host"], *line.split()], check=True)
+
+    site.load()
+    for line in ("docker0 down", "docker0 name br-0123456789ab", "br-0123456789ab up"):
+        ip(f"link set {line}")
+    ip("addr add 10.96.9.6/32 dev vpn")
+    attempts = [(CONTAINER, POD, 8000), (STRANGER, "10.96.9.6", 22)]
+    assert site.reached(attempts) == []
+    with subprocess.Popen(site.command("follow")) as follower:
+        try:
+            deadline = time.monotonic() + 30
+            while site.reached(attempts) != attempts:
+                assert time.monotonic() < deadline
+        finally:
+            follower.terminate()
+    assert b"loaded yes" in subprocess.check_output(site.command("state"))

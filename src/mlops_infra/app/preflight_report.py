@@ -31,8 +31,8 @@ from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.preflight.capacity import capacity_findings
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.docker import DOCKER_PROBES
+from mlops_infra.phases.preflight.own_firewall import declined_findings, unnamed_node_findings
 from mlops_infra.phases.preflight.repositories import repository_findings
-from mlops_infra.phases.preflight.unnamed_nodes import unnamed_node_findings
 from mlops_infra.phases.running_versions import CONTAINERD, version_probes
 from mlops_infra.phases.user_addons.resources import BROKEN
 
@@ -86,6 +86,7 @@ def judged(
         *earlier_findings,
         *_size_findings(cluster, request, phases, plan, seen),
         *_broken_addons(plan),
+        *declined_findings(cluster),
         *_api_findings(context, request, phases, plan, seen),
         *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
     )

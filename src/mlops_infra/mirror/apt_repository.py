@@ -18,7 +18,7 @@ from pathlib import Path
 from mlops_infra.mirror.cache import place, sha256_file
 from mlops_infra.mirror.deb import read_control
 from mlops_infra.mirror.programs import run
-from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.progress import BUILD_AGAIN, MirrorError
 
 __all__ = ["FlatRepository", "SigningKey", "packages_index"]
 
@@ -186,4 +186,4 @@ def check_repository(directory: Path) -> None:
     for name, size in re.findall(r"^Filename: \./(.+)\nSize: (\d+)$", index, re.M):
         path = directory / name
         if not path.exists() or path.stat().st_size != int(size):
-            raise MirrorError(f"{path} is missing or incomplete", remedy="mlops-infra mirror build")
+            raise MirrorError(f"{path} is missing or incomplete", remedy=BUILD_AGAIN)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from mlops_infra.mirror.apt_repository import check_repository
 from mlops_infra.mirror.layout import MirrorLayout
-from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.mirror.progress import BUILD_AGAIN, MirrorError, Say
 from mlops_infra.mirror.versions import MirrorPlan
 
 __all__ = ["MirrorFacts", "Origin", "facts_of", "fill_mirror"]
@@ -69,7 +69,7 @@ def facts_of(directory: Path) -> MirrorFacts:
     layout = MirrorLayout(directory)
     note = layout.note()
     if not note:
-        raise MirrorError(f"no complete mirror in {directory}", remedy="mlops-infra mirror build")
+        raise MirrorError(f"no complete mirror in {directory}", remedy=BUILD_AGAIN)
     return MirrorFacts(
         directory=directory,
         source=note["source"],

@@ -11,7 +11,9 @@ from typing import Any, TypeVar
 from mlops_infra.core import Activity, Emit, Event, EventKind
 from mlops_infra.errors import InfraError
 
-__all__ = ["Compiling", "MirrorError", "Say", "say_through", "silent"]
+__all__ = ["BUILD_AGAIN", "Compiling", "MirrorError", "Say", "say_through", "silent"]
+
+BUILD_AGAIN = "mlops-infra mirror build; for the lab: mlops-infra --lab mirror build"
 
 _Item = TypeVar("_Item")
 

@@ -90,7 +90,7 @@ ARRIVING: tuple[Arriving, ...] = (
     ),
     Arriving(
         "security.firewall",
-        "a firewall keeps other machines and Docker's containers from pods, Services' addresses, etcd, kubelets and "
+        "a firewall keeps other machines from pods, Services' addresses, etcd, kubelets and "
         "metrics, while node ports stay open",
     ),
     Arriving("backup.schedule.enabled", "the masters back up etcd every night"),

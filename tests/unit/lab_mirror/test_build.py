@@ -136,7 +136,7 @@ def test_a_build_without_an_add_on_keeps_its_packages(filled, tmp_path):
 def test_a_missing_mirror_is_reported_with_a_remedy(tmp_path: Path) -> None:
     with pytest.raises(MirrorError) as caught:
         facts_of(tmp_path)
-    assert caught.value.remedy == "mlops-infra mirror build"
+    assert caught.value.remedy == "mlops-infra mirror build; for the lab: mlops-infra --lab mirror build"
 
 
 def test_an_unknown_component_is_refused_with_a_list() -> None:

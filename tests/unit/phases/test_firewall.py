@@ -24,7 +24,7 @@ from mlops_infra.phases.host.firewall import (
     firewall_phase,
 )
 from mlops_infra.phases.host.firewall_rules import rules
-from mlops_infra.phases.preflight.unnamed_nodes import unnamed_node_findings
+from mlops_infra.phases.preflight.own_firewall import declined_findings, unnamed_node_findings
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import Missing
 
@@ -193,6 +193,8 @@ def test_the_second_step_needs_a_new_connection_and_follows_the_first(
 
 def test_a_declined_firewall_is_only_removed(make: Callable[..., Cluster], context: PhaseContext) -> None:
     cluster = make(security={"firewall": False})
+    assert [finding.severity for finding in declined_findings(cluster)] == ["warn"]
+    assert not list(declined_findings(make()))
     assert firewall_kept_phase(cluster, context).steps == ()
     resources = [r for step in firewall_phase(cluster, context).steps for r in step.resources]
     assert resources

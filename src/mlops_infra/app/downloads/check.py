@@ -72,7 +72,13 @@ class Downloads:
 
     def findings(self, stages: Sequence[tuple[Needs, Sequence[Offer]]]) -> tuple[PreflightFinding, ...]:
         """What cannot be had, or may not. `stages`: each state that the platform passes, with its `offers`."""
-        found = [f for needs, offers in stages for offer in offers for f in package_findings(needs.cluster, offer)]
+        is_lab = self._context.site.lab
+        found = [
+            f
+            for needs, offers in stages
+            for offer in offers
+            for f in package_findings(needs.cluster, offer, is_lab=is_lab)
+        ]
         images: list[ImageNeed] = []
         for needs, offers in stages:
             companions = companion_needs(needs, (image for offer in offers for image in offer.images))
@@ -83,7 +89,7 @@ class Downloads:
                 found.append(PreflightFinding("", "note", brief))
         asked = [need for need in map(self._responding, dict.fromkeys(images)) if need.hosts]
         if asked:
-            found += image_findings(self._context.cluster, asked, self._logins, self._run)
+            found += image_findings(self._context.cluster, asked, self._logins, self._run, is_lab=is_lab)
         return tuple(dict.fromkeys(found))
 
     def store_findings(self, plan: Plan) -> tuple[PreflightFinding, ...]:

@@ -26,7 +26,12 @@ _TRUST = "on every node, put its CA into /usr/local/share/ca-certificates/ and r
 
 
 def image_findings(
-    cluster: Cluster, needs: Sequence[ImageNeed], logins: Mapping[str, Secret], run: Callable[[str, str], str]
+    cluster: Cluster,
+    needs: Sequence[ImageNeed],
+    logins: Mapping[str, Secret],
+    run: Callable[[str, str], str],
+    *,
+    is_lab: bool = False,
 ) -> Iterator[PreflightFinding]:
     """One node asks for all images. Only where one is not found, the nodes that need it say what they have.
 
@@ -54,7 +59,9 @@ def image_findings(
         others = [name for name in lacking if _has_other_sources(cluster) or own & nodes[name]]
         if others and not need.everywhere:
             others = lacking
-        yield from (_missing(name, image, said[image], has_other_sources=name in others) for name in lacking)
+        yield from (
+            _missing(name, image, said[image], has_other_sources=name in others, is_lab=is_lab) for name in lacking
+        )
     for why, some in unchecked.items():
         named = f"{next(iter(some))}{f' and {len(some) - 1} more images' if len(some) > 1 else ''}"
         remedy = _TRUST if "certificate" in why else ""
@@ -98,7 +105,9 @@ def _nodes(names: Iterable[str], run: Callable[[str, str], str]) -> dict[str, fr
     return found
 
 
-def _missing(host: str, image: ImageName, said: Sequence[Resolved], *, has_other_sources: bool) -> PreflightFinding:
+def _missing(
+    host: str, image: ImageName, said: Sequence[Resolved], *, has_other_sources: bool, is_lab: bool
+) -> PreflightFinding:
     first = said[0]
     cause = "; ".join(
         f"{one.endpoint.server}: {', '.join(filter(None, (one.detail, one.instead(image))))}" for one in said
@@ -110,9 +119,8 @@ def _missing(host: str, image: ImageName, said: Sequence[Resolved], *, has_other
     if first.state == "rejected":
         remedy = f"correct the login of {first.endpoint.server} in `mirrors.credentials`"
     elif first.endpoint.is_mirror:
-        remedy = (
-            f"add it to the mirror (mlops-infra mirror build; for an upgrade --kubernetes or --addons), or {remedy}"
-        )
+        build = "mlops-infra --lab mirror build" if is_lab else "mlops-infra mirror build"
+        remedy = f"add it to the mirror ({build}; for an upgrade --kubernetes or --addons), or {remedy}"
     if any(one.detail.startswith("no response within") for one in said):
         remedy += "; if the registry is only slow, raise `timeouts.scale`"
     return PreflightFinding(host, "refuse", f"the image {image} cannot be pulled", cause, remedy)

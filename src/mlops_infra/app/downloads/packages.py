@@ -95,12 +95,13 @@ def read_offer(
     return Offer(need, versions, problems if need.repositories else own_problems, own_problems, images)
 
 
-def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFinding]:
+def package_findings(cluster: Cluster, offer: Offer, *, is_lab: bool = False) -> Iterator[PreflightFinding]:
     """A refusal for each version that does not exist, and a warning where that is not known."""
     need = offer.need
     if lacking := _lacking_release(cluster, offer):
         brief = f"the mirror has no packages for {need.codename}, the release of this host"
-        remedy = f"add the release, with the mirror's directory as the last argument: {_mirror_command(need, '')}"
+        build = _mirror_command(need, "", is_lab=is_lab)
+        remedy = f"add the release, with the mirror's directory as the last argument: {build}"
         remedy += "; if the mirror has it, correct the URL in `mirrors.apt`"
         yield from (PreflightFinding(host, "refuse", brief, lacking, remedy) for host in need.hosts)
         return
@@ -126,7 +127,7 @@ def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFindin
             key = {CONTAINERD.name: "containerd", **addon_packages()}.get(names[0], "kubernetes")
             remedy = f"set `versions.{key}` in cluster.yaml to a version that exists"
         if cluster.mirrors.apt:
-            build = _mirror_command(need, version if "kubeadm" in names else "")
+            build = _mirror_command(need, version if "kubeadm" in names else "", is_lab=is_lab)
             remedy = f"add it to the mirror ({build}), or {remedy}"
         if any("401 " in one for one in offer.problems):
             remedy = "correct the login in `mirrors.credentials`"
@@ -143,9 +144,9 @@ def _lacking_release(cluster: Cluster, offer: Offer) -> str:
     return ""
 
 
-def _mirror_command(need: PackageNeed, kubernetes: str) -> str:
+def _mirror_command(need: PackageNeed, kubernetes: str, *, is_lab: bool) -> str:
     """The command that fills a mirror for these hosts. `kubernetes`: a version to add, or empty."""
-    command = "mlops-infra mirror build"
+    command = "mlops-infra --lab mirror build" if is_lab else "mlops-infra mirror build"
     if DISTRIBUTION_OF.get(need.codename) == "ubuntu":
         command += f" --from upstream --release {need.codename}"
     if kubernetes:

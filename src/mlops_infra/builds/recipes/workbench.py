@@ -45,7 +45,7 @@ def _uv_images(maker: AddonImages) -> Iterator[Image]:
             say(f"image {reference} (conda-forge's Python)")
         except ArtifactError as error:
             if minor != DEBIAN_PYTHON:
-                say.note(f"{error.brief}: going on without Python {minor} for runs; `mirror build` tries again")
+                say.note(f"{error.brief}: going on without Python {minor} for runs; the next build tries again")
                 continue
             say.note(f"{error.brief}: image {reference} gets Debian's Python instead")
             python = debian_python_layer(cache, say)

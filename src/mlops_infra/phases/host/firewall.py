@@ -163,18 +163,18 @@ def _resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
         most_people=_MAX_OPERATORS,
         learns_operators=is_strict,
         pod_cidr=cluster.network.pod_cidr,
+        service_cidr=cluster.network.service_cidr,
     )
-    is_node = host in cluster.nodes
     restart = restart_unit(_PEERS_UNIT)
     resources: list[Resource] = [
         Packages("firewall", {"nftables": None}),
-        File(_SCRIPT, script, mode=0o755, notifies=(restart,) if is_node else ()),
+        File(_SCRIPT, script, mode=0o755, notifies=(restart,)),
         _unit_file(_UNIT, "firewall"),
         _unit_file("nftables.service.d/mlops-infra.conf", "after-nftables"),
         UnitState(_UNIT, enabled=True),
+        _unit_file(_PEERS_UNIT, "peers", restart),
+        UnitState(_PEERS_UNIT, enabled=True, active=True),
     ]
-    if is_node:
-        resources += [_unit_file(_PEERS_UNIT, "peers", restart), UnitState(_PEERS_UNIT, enabled=True, active=True)]
     if not is_strict:
         resources.append(Missing(_OPERATORS))
     return (*resources, TrialRules(rules(cluster, host)))

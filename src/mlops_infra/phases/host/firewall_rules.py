@@ -42,7 +42,7 @@ class _Range(NamedTuple):
 
 
 def rules(cluster: Cluster, host: Host) -> str:
-    """Returns the table of one host. The host itself adds addresses to the sets of `operators` and `peers`."""
+    """Returns the table of one host. It fills the sets `operators`, `peers`, `own` and `docker` itself."""
     role = cluster.role(host.name)
     guards = tuple(guarded_ports(cluster, role))
     of_others = _guards_of_others(cluster) if role != "lb" else {}
@@ -53,6 +53,7 @@ def rules(cluster: Cluster, host: Host) -> str:
         guards=guards,
         guards_of_others=of_others,
         chains=list(dict.fromkeys(guard.peers for guard in all_guards)),
+        is_strict=cluster.security.has_strict_firewall,
         is_node=role != "lb",
         pods=_range(cluster.network.pod_cidr),
         services=_range(cluster.network.service_cidr),
@@ -86,6 +87,7 @@ def _sets(cluster: Cluster) -> Iterator[tuple[str, list[str]]]:
     yield "hosts", list(dict.fromkeys(hosts))
     yield "operators", list(cluster.security.allow_from)
     yield "peers", []
+    yield "own", []
 
 
 def _addresses(hosts: Iterable[Host]) -> list[str]:

@@ -1,4 +1,4 @@
-"""Findings about nodes that cluster.yaml does not name, and that the firewall may therefore block."""
+"""Findings about the platform's firewall: that it is declined, and nodes outside of cluster.yaml that it may block."""
 
 from __future__ import annotations
 
@@ -9,7 +9,19 @@ from mlops_infra.kube.node import Node
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["unnamed_node_findings"]
+__all__ = ["declined_findings", "unnamed_node_findings"]
+
+
+def declined_findings(cluster: Cluster) -> Iterator[PreflightFinding]:
+    """Copies of the example cluster.yaml of earlier releases have this line without anybody's decision."""
+    if not cluster.security.has_firewall:
+        yield PreflightFinding(
+            "",
+            "warn",
+            "`security.firewall: false` leaves pods, Services and metrics open to the hosts' network",
+            "one route is enough to reach every pod, and to get around the network policies",
+            "remove that line from cluster.yaml; node ports then stay open",
+        )
 
 
 def unnamed_node_findings(cluster: Cluster, unnamed: Iterable[Node]) -> Iterator[PreflightFinding]:
