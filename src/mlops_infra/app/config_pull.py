@@ -10,7 +10,9 @@ from pathlib import Path
 from mlops_infra.app.change import Person
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.difference import difference
+from mlops_infra.app.site.new_defaults import recorded_values
 from mlops_infra.app.site.record import CONFIG_FILES, Applied, ask_masters, digest_of
+from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied
 from mlops_infra.errors import InfraError, UnreachableError
@@ -51,6 +53,8 @@ def pull_config(context: SiteContext, transport: Transport, person: Person) -> P
         text = record.config.removesuffix("\n") + "\n" + timeouts if timeouts else record.config
         replace_file(site.config, text.encode("utf-8", "surrogateescape"))
     note_applied(site, record.config)
+    if values := recorded_values(context, record):
+        note_values(site, values)
     return Pulled(applied, kept)
 
 

@@ -22,7 +22,7 @@ from mlops_infra.app.site.new_defaults import recorded_values, trusts_masters
 from mlops_infra.app.site.notes import notes_of
 from mlops_infra.app.site.record import FORMAT_FILE, Record, record_of
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
-from mlops_infra.app.site.running_values import is_noted_for_file, known_values, note_values
+from mlops_infra.app.site.running_values import is_noted_for_file, note_values, noted_values
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import Status, status_of, status_probes
@@ -160,7 +160,7 @@ class Platform:
 
     def reread(self, **request: Any) -> Platform:
         """A copy with cluster.yaml as it is now."""
-        running = self.request.running or known_values(self.context.site) or self.context.running
+        running = self.request.running or noted_values(self.context.site) or self.context.running
         return self.with_context(open_site(self.request.config, self.request.lab, running=running), **request)
 
     @contextmanager
@@ -406,7 +406,7 @@ class Platform:
         record = self.truth.record = record_of(self.cluster, facts)
         if self.request.running is None and (values := recorded_values(self.context, record)) is not None:
             self._context = self.context.with_running(values)
-            if record.config and not record.silent and not self.request.preview:
+            if (record.values or record.config) and not self.request.preview:
                 note_values(self.context.site, values)
         return record
 

@@ -27,7 +27,7 @@ IMAGE_DISK = "imagefs.available"
 
 
 def is_usual(cluster: Cluster, signal: str) -> bool:
-    """Whether the hard threshold of a disk is the kubelet's default, which `init` writes too. `up` limits it in bytes.
+    """Whether the hard threshold of a disk is the kubelet's default, which is ours too. `up` limits it in bytes.
 
     It can do that neither for a flag, which overrides all files, nor on an adopted cluster.
     """

@@ -21,7 +21,15 @@ from mlops_infra.model.loading.masking import without_secrets
 from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
 from mlops_infra.model.loading.suggest import section_at, suggest_key
 from mlops_infra.model.loading.tree import Keys, Location, Tree, parse_tree, read_tree, spell
-from mlops_infra.model.omitted import Values, adopted_values, earlier_defaults, filled, kept_values, mark_omitted
+from mlops_infra.model.omitted import (
+    Values,
+    adopted_values,
+    earlier_defaults,
+    filled,
+    implied_values,
+    kept_values,
+    mark_omitted,
+)
 from mlops_infra.model.sections.values import Reading
 
 __all__ = ["ConfigCheck", "Loaded", "load_cluster", "load_text", "read_as_released"]
@@ -79,9 +87,12 @@ def load_cluster(
     keeps where the file omits their keys.
     """
     tree = _document(read_tree(path))
+    # The lab's overlay names an image for every platform.
+    implied = implied_values(tree.data)
     if overlay is not None:
         tree = merge_trees(tree, _document(read_tree(overlay)))
-    return _loaded(tree, overlay, today, extra_check, running or {}, strict=strict)
+    loaded = _loaded(tree, today, extra_check, running or {}, implied, strict=strict)
+    return replace(loaded, overlay=overlay)
 
 
 def load_text(
@@ -94,7 +105,8 @@ def load_text(
     running: Values | None = None,
 ) -> Loaded:
     """Like `load_cluster`, for text that is not yet written to `path`."""
-    return _loaded(_document(parse_tree(text, path)), None, today, extra_check, running or {}, strict=strict)
+    tree = _document(parse_tree(text, path))
+    return _loaded(tree, today, extra_check, running or {}, implied_values(tree.data), strict=strict)
 
 
 def read_as_released(tree: Tree) -> tuple[Cluster, dict[str, Any]]:
@@ -123,10 +135,10 @@ class _Checked:
 
 def _loaded(
     tree: Tree,
-    overlay: Path | None,
     today: date | None,
     extra_check: ConfigCheck | None,
     running: Values,
+    implied: Values,
     *,
     strict: bool,
 ) -> Loaded:
@@ -134,15 +146,15 @@ def _loaded(
     if too_large := [_placed(finding, tree) for finding in check_limits(tree.data)]:
         raise ConfigProblems(_presented([*tree.problems, *too_large], tree), path=tree.path)
     check_with = partial(_checked, tree, today or date.today(), extra_check)
-    found = _with_fitting_defaults(tree, check_with, kept_values(tree.data, running))
+    found = _with_fitting_defaults(tree, check_with, kept_values(tree.data, {**implied, **running}))
     if not running and found.cluster is not None and found.cluster.is_adopted:
         running = adopted_values()
-        found = _with_fitting_defaults(tree, check_with, kept_values(tree.data, running))
+        found = _with_fitting_defaults(tree, check_with, kept_values(tree.data, {**implied, **running}))
     warnings = _presented(found.warnings, tree)
     if found.errors or found.cluster is None or (strict and found.harmful):
         raise ConfigProblems(_presented(found.errors + found.harmful, tree), warnings=warnings, path=tree.path)
     harmful = _presented(found.harmful, tree)
-    return Loaded(found.cluster, tree.data, tree.path, tuple(warnings), overlay, tree, tuple(harmful), running)
+    return Loaded(found.cluster, tree.data, tree.path, tuple(warnings), None, tree, tuple(harmful), running)
 
 
 def _with_fitting_defaults(tree: Tree, check_with: Callable[[Values], _Checked], kept: Values) -> _Checked:

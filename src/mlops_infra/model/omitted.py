@@ -19,6 +19,7 @@ __all__ = [
     "adopted_values",
     "earlier_defaults",
     "filled",
+    "implied_values",
     "is_omitted",
     "kept_values",
     "mark_omitted",
@@ -75,6 +76,14 @@ def earlier_defaults(document: Mapping[str, Any]) -> dict[str, Any]:
     values |= {kept.key: kept.earlier for kept in KEPT if not callable(kept.earlier)}
     declined = {one.key: one.declined_by for one in ARRIVING if is_omitted(document, one.key)}
     return kept_values(document, values) | declined
+
+
+def implied_values(document: Mapping[str, Any]) -> Values:
+    """Returns the defaults that follow from other keys of the file: only ingress-nginx uses `ingress.image`."""
+    ingress = document.get("ingress")
+    if isinstance(ingress, dict) and ingress.get("image"):
+        return {"ingress.controller": "nginx"}
+    return {}
 
 
 def adopted_values() -> dict[str, Any]:

@@ -71,6 +71,7 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
     if plan.rejoined:
         lines.append(f"  join       {', '.join(plan.rejoined)}: under the same names, with their labels and pods")
     lines.append("  check      up, smoke, doctor")
+    lines += [f"             {text}" for text in plan.new_defaults]
     lines += ["", "Persistent volumes are not in a bundle: their contents stay as they are now."]
     if plan.has_volumes:
         lines.append(

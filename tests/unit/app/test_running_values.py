@@ -7,6 +7,8 @@ import pytest
 import test_team
 from test_team import ADMIN, MASTERS
 
+from mlops_infra.app.config_pull import pull_config
+from mlops_infra.app.inputs.phase_inputs import values_copy
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.restore.bundled_values import bundled_values
 from mlops_infra.app.site.context import open_site
@@ -197,6 +199,48 @@ def test_values_that_cannot_be_read_are_neither_new_nor_earlier_ones(world, dama
 def test_a_first_up_that_ended_before_the_record_is_continued(world, files, values):
     world.hosts["m1"].files |= dict.fromkeys(files, b"")
     assert planned(world.desk("bob", CONFIG)) == values
+
+
+def test_a_first_up_without_encryption_is_continued_only_where_it_began(world):
+    text = CONFIG + "security: {encrypt_secrets: false}\n"
+    ada = world.desk("ada", text)
+    ada.up()
+    for name in MASTERS:
+        del world.hosts[name].files[VALUES_COPY], world.hosts[name].files[CONFIG_COPY]
+    assert "on the workstation that began it" in world.desk("bob", text).said()
+    assert planned(ada) == (*NEW[:3], False) and "refuse" not in ada.said()
+
+
+def test_a_kubeconfig_on_a_second_workstation_is_no_sign_of_an_earlier_platform(world):
+    world.desk("ada", CONFIG).up()
+    world.hosts["m1"].down = True
+    bob = trusting(world.desk("bob", CONFIG))
+    assert opened(bob) == NEW
+    bob.site.kubeconfig.touch()
+    assert main_values(open_site(bob.config).cluster) == NEW
+    bob.site.values.unlink()
+    for name in MASTERS:
+        world.hosts[name].files[VALUES_COPY] = b"{"
+    assert "are unknown" in bob.said()
+
+
+def test_a_version_that_an_interrupted_upgrade_has_left_behind_still_follows_kubernetes(world):
+    ada = built_by_release_0_5(world).write(CONFIG + 'versions: {kubernetes: "1.36.7"}\n')
+    context = open_site(ada.config, running=earlier_values(CONFIG))
+    assert values_copy(context.with_version("containerd", "1.7.27"))["versions.containerd"] == "2.3.6"
+    assert values_copy(context.with_version("kubernetes", "1.31.4"))["versions.containerd"] == "1.7.27"
+
+
+def test_a_saved_plan_and_a_pulled_file_have_the_values_of_the_masters(world):
+    ada = built_by_release_0_5(world)
+    ada.up()
+    assert (
+        world.desk("job", CONFIG + "compact: true\n").plan().plan.digest()
+        == ada.write(CONFIG + "compact: true\n").plan().plan.digest()
+    )
+    bob = world.desk("bob", CONFIG + "# mine\n")
+    pull_config(open_site(bob.config), world.over_ssh(), test_team.Person())
+    assert main_values(open_site(bob.config).cluster) == OLD
 
 
 def test_bare_hosts_get_a_new_platform(world):

@@ -263,8 +263,27 @@ def test_bare_hosts_get_the_platform_of_the_bundle(tmp_path, hosts, recorded, co
     assert not cluster.encrypts_secrets
 
 
+def test_masters_that_stay_refuse_a_bundle_of_another_minor_although_the_file_names_none(tmp_path, hosts):
+    context = omitting_defaults(tmp_path).with_running({"versions.kubernetes": "1.32.3"})
+    with pytest.raises(BundleError, match=r"is of Kubernetes 1\.31"):
+        planned(context, hosts)
+    hosts.said = dict.fromkeys(hosts.said, BARE)
+    assert planned(context, hosts).values["versions.kubernetes"] == "1.31.4"
+
+
+@pytest.mark.parametrize("has_policy", [False, True])
+def test_the_plan_of_a_restore_names_the_defaults_that_arrive(tmp_path, hosts, has_policy):
+    hosts.said = dict.fromkeys(hosts.said, BARE)
+    keys = b"/registry/validatingadmissionpolicies/mlops-infra-user-pods\n" if has_policy else b""
+    tar = bundle_tar({"etcd/snapshot.db": snapshot(), "etcd/keys": keys, **SHARED, **OWN})
+    text = restore_plan_text(planned(omitting_defaults(tmp_path), hosts, tar), Style())
+    assert "(to decline it, set `kubelet.protect_platform: false`)" in text
+    assert ("access.confine_pods" in text) != has_policy
+
+
 def test_no_backups_of_volumes_are_expected_of_a_platform_that_made_none(tmp_path, hosts):
     copies = "backup:\n  copies: [{name: nas, folder: {path: /mnt/nas}}]\n"
+    hosts.said = dict.fromkeys(hosts.said, BARE)
     assert not planned(omitting_defaults(tmp_path, copies), hosts).has_volumes
     assert planned(omitting_defaults(tmp_path, copies + "  volumes: {enabled: true}\n"), hosts).has_volumes
     since_then = omitting_defaults(tmp_path, copies).with_running({"backup.volumes.enabled": True})

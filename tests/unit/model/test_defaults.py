@@ -104,6 +104,12 @@ def test_a_default_that_would_make_a_valid_file_invalid_gives_way(sections, key,
     assert loaded.cluster.encrypts_secrets, "the other defaults stay"
 
 
+def test_an_image_for_nginx_selects_it_unless_the_platform_runs_traefik():
+    ingress = {"image": "registry.example/nginx:1"}
+    assert load(ingress=ingress).cluster.ingress.controller == "nginx"
+    assert load({"ingress.controller": "traefik"}, ingress=ingress).cluster.ingress.controller == "traefik"
+
+
 def test_only_the_files_own_errors_are_reported():
     old_flag = {"extra_args": {"pod-infra-container-image": "a"}}
     with pytest.raises(ConfigProblems) as refused:

@@ -39,7 +39,7 @@ class Logging(RunsOnHosts, HasInputs, GuardsPlans, HasWebPages, IsMonitored):
         return addon_resources(TITLE, objects, inventory=NAME, before=before_store(cluster) if objects else ())
 
     def is_switched_off(self, cluster: Cluster) -> bool:
-        # It is off by default, and a section that is merely absent must not delete the lines.
+        # An earlier platform has `none` without the key, and that must not delete the lines.
         return not self.is_on(cluster) and "store" in cluster.logging.model_fields_set
 
     def components(self, parts: Iterable[str]) -> list[str]:

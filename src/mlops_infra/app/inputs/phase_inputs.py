@@ -26,9 +26,11 @@ from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.files import Unreadable
-from mlops_infra.model.omitted import Values
+from mlops_infra.model.omitted import KUBERNETES, Values, is_omitted
 from mlops_infra.model.references import referenced_path, referenced_text
 from mlops_infra.model.releases.addons import pinned_digests
+from mlops_infra.model.releases.data import versions_with
+from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.phases.addon.capabilities import HasInputs
 from mlops_infra.phases.addon.manifests import pinned_files
@@ -114,7 +116,14 @@ def config_copy(context: SiteContext) -> str:
 
 def values_copy(context: SiteContext) -> Values:
     """Returns the values that the masters record with this run."""
-    return values_to_record(context.cluster, context.running, context.sections)
+    values = values_to_record(context.cluster, context.running, context.sections)
+    # An interrupted upgrade leaves versions behind that follow Kubernetes. Recorded, they would count as pinned.
+    for name, version in versions_with(values[KUBERNETES]).items():
+        key = f"versions.{name}"
+        is_due = is_omitted(context.document, key) and getattr(context.declared, name) == version
+        if is_due and key in values and is_older(values[key], version):
+            values[key] = version
+    return values
 
 
 def _addons(context: SiteContext, logins: Mapping[str, Secret]) -> tuple[Prepared, ...]:

@@ -40,10 +40,11 @@ from mlops_infra.app.restore.restore_preflight import (
 )
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.guards import format_findings
+from mlops_infra.app.site.new_defaults import arriving_findings
 from mlops_infra.app.site.record import FORMAT_FILE, format_in
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.app.wait import attempts
-from mlops_infra.core import Emit, Phase
+from mlops_infra.core import Emit, Facts, Phase
 from mlops_infra.engine.connect import Master as Asked
 from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.engine.result import RunResult
@@ -54,6 +55,7 @@ from mlops_infra.model.omitted import Values, is_omitted
 from mlops_infra.operations.restore import STATE, Master, Restore, emptied_command
 from mlops_infra.phases.kubeadm.config import init_yaml
 from mlops_infra.phases.programs import restore_phases
+from mlops_infra.phases.user_pods import POLICY
 from mlops_infra.transport import Session, Transport
 
 __all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of", "plan_restore", "volumes_on_nodes"]
@@ -97,6 +99,8 @@ class RestorePlan:
     """Those of `mlops` in the bundle, as `NAMESPACE/NAME`."""
     values: Values = field(default_factory=dict)
     """What the restored platform has for the keys that cluster.yaml omits."""
+    new_defaults: tuple[str, ...] = ()
+    """The defaults that the bundle's platform lacked, and that the `up` at the end brings."""
 
     @property
     def may_be_to_bare_hosts(self) -> bool:
@@ -131,6 +135,7 @@ def plan_restore(
     format_file = f"hosts/{manifest.host}{FORMAT_FILE.path}"
     read = extract(path, keys, lambda name: name in (KEYS, format_file, *of_master, *value_files(manifest)))
     values = _restored_values(context, bundled_values(manifest, read, context.site.config.read_text("utf-8-sig")))
+    present = context.cluster
     context = context.with_running(values)
     cluster = context.cluster
     check_versions(manifest, cluster, str(path))
@@ -143,6 +148,9 @@ def plan_restore(
     check_allowed(cluster, hosts, ca, token, roll_back=roll_back)
     check_space(masters, hosts, manifest.files[SNAPSHOT][0])
     rebuilt = tuple(n for n in masters if not hosts[n].is_complete_master(ca))
+    if token is None and len(rebuilt) < len(masters):
+        # These masters keep their Kubernetes, also where cluster.yaml names none.
+        check_versions(manifest, present, str(path))
     files, ignored = master_files(manifest, cluster) if rebuilt else ((), ())
     replaced = any(one.token == token and one.replaced_data for n in masters for one in hosts[n].restores)
     # Bare masters have no format of their own.
@@ -157,7 +165,7 @@ def plan_restore(
         path, digest, manifest, token or new_token(), token is not None, replaced, tuple(masters), rebuilt,
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
         _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
-        _has_saved_volumes(context), _endpoints_in(listed or b""), values,
+        _has_saved_volumes(context), _endpoints_in(listed or b""), values, _new_defaults(context, listed or b""),
     )  # fmt: skip
 
 
@@ -168,6 +176,13 @@ def _restored_values(context: SiteContext, bundled: Values) -> Values:
     """
     begun = {key: True for key in ("security.encrypt_secrets", _SAVES_VOLUMES) if context.running.get(key)}
     return {**bundled, **begun}
+
+
+def _new_defaults(context: SiteContext, keys: bytes) -> tuple[str, ...]:
+    """`keys` are those of etcd in the bundle."""
+    has_policy = f"/registry/validatingadmissionpolicies/{POLICY.name}".encode() in keys.split()
+    api = Facts({POLICY: {}} if has_policy else {})
+    return tuple(finding.brief for finding in arriving_findings(context, api))
 
 
 def _has_saved_volumes(context: SiteContext) -> bool:

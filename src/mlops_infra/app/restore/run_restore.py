@@ -121,8 +121,8 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
 
     def plan(self, platform: Platform) -> RestorePlan:
         """Raises InfraError where a restore is refused, or is not what the cluster needs."""
-        context = platform.context
         platform.refuse_later_format()
+        context = platform.context
         path, keys = bundle_named(context, self.bundle), identities_of(context, self.keys)
         return plan_restore(context, platform.transport, path, keys, self.steps, roll_back=self.roll_back)
 

@@ -59,7 +59,11 @@ def value_findings(
 ) -> Iterator[PreflightFinding]:
     """Refuses a platform whose values a failed read hides. Otherwise it names the defaults that arrive."""
     is_unknown = request.running is None and recorded_values(context, record) is None
-    if is_unknown and (record.has_damaged_values or _is_out_of_reach(record, seen)):
+    if (
+        is_unknown
+        and not record.unread
+        and (record.has_damaged_values or record.members or _is_out_of_reach(record, seen))
+    ):
         yield unknown_values(record)
     elif record.members or record.config:
         yield from arriving_findings(context, seen.api)

@@ -8,7 +8,7 @@ from contextlib import closing
 
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import VALUES, Record, ask_masters
-from mlops_infra.app.site.running_values import earlier_values, known_values, note_values, starting_values
+from mlops_infra.app.site.running_values import earlier_values, note_values, noted_values, starting_values
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
 from mlops_infra.core import Facts
 from mlops_infra.model.defaults import ARRIVING
@@ -28,13 +28,13 @@ def recorded_values(context: SiteContext, record: Record) -> Values | None:
     if record.values is not None:
         return record.values
     if record.unread or record.has_damaged_values:
-        return known_values(site) or None
+        return noted_values(site) or None
     own_file = site.config.read_text("utf-8-sig")
     if record.config:
         return earlier_values(record.config, own_file)
     if not record.members and not record.silent:
         return starting_values(site)
-    if known := known_values(site):
+    if known := noted_values(site):
         return known
     if record.silent and not record.members:
         return None
@@ -42,7 +42,13 @@ def recorded_values(context: SiteContext, record: Record) -> Values | None:
     # from the start, and so a cluster without the key does not have them.
     if record.encrypts or context.cluster.is_adopted:
         return starting_values(site)
-    return earlier_values(own_file)
+    earlier = earlier_values(own_file)
+    as_new = context.with_running(starting_values(site)).cluster
+    # A file that declines encryption leaves the question open, unless an earlier release has left its note here.
+    is_open = not as_new.encrypts_secrets and not site.applied.exists()
+    if is_open and as_new != context.with_running(earlier).cluster:
+        return None
+    return earlier
 
 
 def trusts_masters(context: SiteContext) -> bool:
@@ -51,12 +57,12 @@ def trusts_masters(context: SiteContext) -> bool:
 
 
 def asked_if_unknown(context: SiteContext, ask: AskPassword | None = None) -> SiteContext:
-    """Asks the masters for the values if this workstation has never seen the platform. For commands without a plan.
+    """Asks the masters for the values if this workstation has no note of them. For commands without a plan.
 
     Without their host keys it cannot, and the file is read as that of a new platform.
     """
     site = context.site
-    if site.lab or not trusts_masters(context) or known_values(site) is not None:
+    if site.lab or not trusts_masters(context) or noted_values(site) is not None:
         return context
     with closing(transport_of(context, ask)) as transport:
         values = recorded_values(context, ask_masters(context, transport))
@@ -73,6 +79,9 @@ def unknown_values(record: Record) -> PreflightFinding:
     if record.has_damaged_values:
         remedy = "run `mlops-infra up` on a workstation that has done so before, or take that file from a backup"
         return PreflightFinding("", "refuse", brief, f"{VALUES.path} is damaged or unreadable on the masters.", remedy)
+    if record.members:
+        cause = "The first `up` ended before the masters had recorded them."
+        return PreflightFinding("", "refuse", brief, cause, "run `mlops-infra up` on the workstation that began it")
     cause = f"They are in {VALUES.path}, which cannot be read from {', '.join(record.silent)}."
     return PreflightFinding("", "refuse", brief, cause, "mlops-infra hosts ping")
 

@@ -30,6 +30,7 @@ __all__ = [
     "is_noted_for_file",
     "known_values",
     "note_values",
+    "noted_values",
     "starting_values",
     "values_in",
     "values_text",
@@ -104,8 +105,17 @@ def is_noted_for_file(site: Site) -> bool:
     return note is not None and bool(note.values) and note.digest == _digest(site)
 
 
+def noted_values(site: Site) -> Values | None:
+    """Returns the values that this workstation has seen, or None if it has no note."""
+    note = _note(site)
+    return note.values if note else None
+
+
 def known_values(site: Site) -> Values | None:
-    """Returns the values as far as this workstation knows them, or None if it has never seen the platform."""
+    """Returns the noted values, or else what the state of an earlier release suggests. Without both it returns None.
+
+    That suggestion is only for reading the file before the masters are asked.
+    """
     if note := _note(site):
         return note.values
     # A damaged note is no sign of an earlier release, and its `reset` removed the kubeconfig.

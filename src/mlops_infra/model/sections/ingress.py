@@ -31,7 +31,7 @@ class IngressController(Section):
     """The number of pods, on different nodes if there are several."""
     image: Image | None = None
     """For `nginx`: another image, for instance a patched build. Default: `registry.k8s.io/ingress-nginx/controller`
-    with the digest of the version."""
+    with the digest of the version. With an image, `nginx` is the default controller."""
     traefik_image: Image | None = None
     """For `traefik`: another image, for instance one with a digest. Default: `docker.io/library/traefik`."""
     domain: DnsName | None = None
