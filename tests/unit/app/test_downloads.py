@@ -33,7 +33,7 @@ ssh: {user: ops}
 hosts:
   masters: [{name: m1, address: 10.0.0.11}]
   workers: [{name: w1, address: 10.0.0.21}, {name: w2, address: 10.0.0.22}]
-network: {cni: none}
+network: {cni: none, policies: false}
 metallb: {enabled: false}
 ingress: {controller: none}
 backup: {schedule: {enabled: false}}
