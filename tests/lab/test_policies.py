@@ -305,18 +305,18 @@ def test_a_release_passes_its_checks_and_another_team_calls_it_by_its_cluster_na
     ada = Member.logged_in(lab, "release", "operator", "--team", "vision")
     ada.write("index.html", "served")
     small = ("--replicas=1", "--max-replicas=1", "--cpus=0.05")
-    ada("serve", "--name=probe", *small, "--port=8000", "--", "python", "-m", "http.server", "8000", timeout=200)
+    ada("serve", "--name=probed", *small, "--port=8000", "--", "python", "-m", "http.server", "8000", timeout=200)
     try:
         call = "import sys, urllib.request as u; "
-        call += "print(u.urlopen(u.Request('http://serve-probe.vision/', None, {'Authorization': input()})).read())"
+        call += "print(u.urlopen(u.Request('http://serve-probed.vision/', None, {'Authorization': input()})).read())"
         words = shlex.join(["python3", "-c", call])
-        key = ada("key", "probe").stdout.strip()
+        key = ada("key", "probed").stdout.strip()
         assert "served" in lab.kubectl(f"-n speech exec -i worker-1 -- {words} <<'END'\nBearer {key}\nEND")
-        replica = lab.kubectl("-n vision get pods -l app.kubernetes.io/name=serve-probe -o jsonpath={..status.podIP}")
+        replica = lab.kubectl("-n vision get pods -l app.kubernetes.io/name=serve-probed -o jsonpath={..status.podIP}")
         assert reached(lab, "vision", "worker-1", [(replica, OWN)])
         assert reached(lab, "speech", "worker-1", [(replica, OWN)]) == []
     finally:
-        ada("stop", "probe", "--yes")
+        ada("stop", "probed", "--yes")
 
 
 def test_the_gate_is_closed_before_the_kubelet_starts(lab, vision):
