@@ -57,7 +57,7 @@ STEADY = """
 import os, socket, sys, time
 held = socket.create_connection((sys.argv[1], 8000))
 failed = 0
-while not os.path.exists("/tmp/enough"):
+while not os.path.exists("/dev/shm/enough"):
     for target in ((sys.argv[1], 8000), ("mlflow.mlops-ml", 5000), (sys.argv[2], int(sys.argv[3]))):
         try:
             socket.create_connection(target, 5).close()
@@ -361,6 +361,6 @@ def test_it_leaves_no_rule_waits_while_policies_are_dormant_and_returns_without_
         try:
             up(lab)
         finally:
-            lab.kubectl("-n vision exec master-1 -- touch /tmp/enough")
+            lab.kubectl("""-n vision exec master-1 -- python3 -c 'open("/dev/shm/enough", "w")'""")
         assert steady.communicate()[0].strip() == "0 failed; probe_up"
     assert_closed(lab, vision)

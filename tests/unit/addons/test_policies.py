@@ -8,7 +8,7 @@ import pytest
 from ml_cluster import cluster
 from mlops_infra.addons.ingress.traefik import objects as traefik_objects
 from mlops_infra.addons.policies.addon import ADDON, POLICIES
-from mlops_infra.addons.policies.host import NO_RULES, hosts_phase
+from mlops_infra.addons.policies.host import hosts_phase, no_rules
 from mlops_infra.addons.policies.objects import ENFORCER, policies_objects, writer_settings
 from mlops_infra.addons.policies.programs.rules import wanted_policies
 from mlops_infra.addons.policies.programs.writer import write_policies
@@ -238,7 +238,7 @@ def test_the_gate_follows_a_working_enforcer_and_the_removal_follows_its_deletio
     on, *_ = hosts_phase(SITE, None).steps
     off, *_ = hosts_phase(cluster(network={"policies": False}), None).steps
     assert {step.phase for step in on.needs} == {"hosts", "policies-ready"}
-    assert {step.phase for step in off.needs} == {"hosts", "policies"} and off.resources == (NO_RULES,)
+    assert {step.phase for step in off.needs} == {"hosts", "policies"} and off.resources == (no_rules(),)
 
 
 def test_the_gate_is_loaded_again_whenever_nftables_service_has_deleted_it():

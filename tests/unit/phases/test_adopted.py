@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.core import API, Change, Facts, ReadText, StatFact
+from mlops_infra.addons.policies.host import no_rules
+from mlops_infra.core import API, Change, CommandFact, Facts, ReadText, StatFact
 from mlops_infra.engine.manifest import manifest_change
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.adopted import left_alone, managed_components, not_yet_managed
@@ -20,6 +21,7 @@ from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources.removals import files_of
 
 THERE = StatFact("file", 0o600, "root", "root", 1)
+NO_GATE = dict.fromkeys(no_rules().probes(), CommandFact(0, ""))
 ADDED = {
     "directory:/var/lib/mlops-infra",
     "file:/etc/apt/apt.conf.d/52mlops-infra",
@@ -48,13 +50,13 @@ def changes(cluster: Cluster, context: PhaseContext, host: str, facts: Facts) ->
 
 
 def test_only_what_is_missing_is_added_to_a_node(cluster: Cluster, context: PhaseContext) -> None:
-    found = tuple(changes(cluster, context, "worker-1", Facts({JOINED: THERE, **KUBELET})))
+    found = tuple(changes(cluster, context, "worker-1", Facts({JOINED: THERE, **KUBELET, **NO_GATE})))
     assert {change.resource for change in found} == ADDED
     assert not [handler.id for change in found for handler in change.notifies]
 
 
 def test_masters_get_timers_and_keep_their_control_plane(cluster: Cluster, context: PhaseContext) -> None:
-    found = tuple(changes(cluster, context, "master-1", Facts({JOINED: THERE, **KUBELET})))
+    found = tuple(changes(cluster, context, "master-1", Facts({JOINED: THERE, **KUBELET, **NO_GATE})))
     others = [c.resource for c in found if c.resource not in ADDED and "mlops-infra" not in c.resource]
     assert others == ["directory:/var/lib/prometheus/node-exporter"]
     assert not [change for change in found if change.disruptive]

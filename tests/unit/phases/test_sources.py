@@ -22,7 +22,7 @@ def names(cluster: Cluster, host: str) -> set[str]:
 
 def test_default_components_need_four_registries(cluster: Cluster) -> None:
     assert names(cluster, "worker-1") == PACKAGES | KUBERNETES | {"quay.io", "registry-1.docker.io"}
-    assert names(cluster, "master-1") == PACKAGES | KUBERNETES | {"quay.io"}, "speakers and exporters only"
+    assert names(cluster, "master-1") == PACKAGES | KUBERNETES | {"quay.io", "registry-1.docker.io"}
     assert names(cluster, "lb-1") == set()
 
 
@@ -38,7 +38,8 @@ OFF: dict[str, Any] = {
     ("on", "worker", "master"),
     [
         ({}, set(), set()),
-        ({"network": {}}, {"ghcr.io"}, {"ghcr.io"}),
+        ({"network": {"policies": False}}, {"ghcr.io"}, {"ghcr.io"}),
+        ({"network": {"cni": "none", "policies": True}}, {"registry-1.docker.io"}, {"registry-1.docker.io"}),
         ({"metallb": {}}, {"quay.io"}, {"quay.io"}),
         ({"storage": {}}, {"registry-1.docker.io"}, set()),
         ({"monitoring": {}}, {"quay.io", "registry-1.docker.io"}, {"quay.io"}),

@@ -11,7 +11,7 @@ from mlops_infra.phases.passes.waits import READY
 from mlops_infra.render import render
 from mlops_infra.resources import File, GuardedCommand, UnitState, daemon_reload
 
-__all__ = ["NO_RULES", "TABLE", "gate_rules", "hosts_phase"]
+__all__ = ["TABLE", "gate_rules", "hosts_phase", "no_rules"]
 
 TABLE = "mlops_infra_pods"
 """The gate's table of nftables. It also shows that kube-router's rules on a host are those of our enforcer."""
@@ -42,13 +42,15 @@ ExecReload=-/usr/sbin/nft -f {_RULES}
 ExecStopPost=-/usr/sbin/nft -f {_RULES}
 """
 
-NO_RULES = GuardedCommand(
-    "no-policy-rules",
-    guard=f"! nft list table inet {TABLE} >/dev/null 2>&1",
-    script=render("policies/remove.sh.j2", table=TABLE),
-    summary="remove the rules of network policies",
-    reason="the enforcer has left them in the kernel",
-)
+
+def no_rules() -> Resource:
+    return GuardedCommand(
+        "no-policy-rules",
+        guard=f"! nft list table inet {TABLE} >/dev/null 2>&1",
+        script=render("policies/remove.sh.j2", table=TABLE),
+        summary="remove the rules of network policies",
+        reason="the enforcer has left them in the kernel",
+    )
 
 
 def gate_rules(cluster: Cluster) -> str:
@@ -62,7 +64,7 @@ def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:
     """The gate is set up once the enforcer works: without one it would keep all pods closed after the next boot."""
     if not cluster.pod_nodes:
         return Phase(_PHASE, "Network policies on nodes", ())
-    resources: tuple[Resource, ...] = (NO_RULES,)
+    resources: tuple[Resource, ...] = (no_rules(),)
     at_api = "policies"
     if cluster.enforces_policies:
         at_api += READY
