@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import subprocess
@@ -64,6 +65,9 @@ def http(
     """Status and body of the answer. `user`: one of SECRETS, or empty."""
     login = lab.config.with_name("login")
     password = (lab.state / "secrets" / SECRETS[user]).read_text().strip() if user else ""
+    if user == "reader":
+        stored = lab.kubectl("-n central-logs get secret mlops-infra-log-readers -o jsonpath={.data.password}")
+        password = base64.b64decode(stored).decode()
     login.write_text(curl_config(user=f"{user}:{password}") if user else "")
     words = ["curl", "-sg", "--noproxy", "*", "-m", "300", "-K", str(login), "-w", "%{http_code}"]
     words += ["--data-binary", "@-", "-H", "Content-Type: application/json"] if body else []

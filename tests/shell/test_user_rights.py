@@ -11,6 +11,7 @@ import shlex
 from collections import defaultdict
 from dataclasses import replace
 from datetime import timedelta
+from urllib.parse import urlencode
 
 import pytest
 from api_server import SERVER, needs_binaries, start_api_server, start_controllers
@@ -20,6 +21,7 @@ from sandbox import Sandbox
 from mlops_infra.addons.ingress.reserved import policy_objects
 from mlops_infra.app.access.grant import GROUP, _roles, new_grant
 from mlops_infra.app.access.listing import bindings
+from mlops_infra.client.runs.credentials import _UNTIL as UNTIL
 from mlops_infra.core import ABSENT, Facts
 from mlops_infra.phases.access import AUDITOR, VIEWER, access_phase, team_role
 from mlops_infra.phases.addon.manifests import manifests
@@ -181,6 +183,17 @@ def test_up_gives_a_viewer_of_release_0_5_the_operators_namespaces(master, right
             assert reply.rc == 0, reply.stderr
         assert change_for(*namespaces) is None
     assert rights(certificate_of(master, grant.user)) == cells("viewer")
+
+
+def test_an_operator_deletes_expired_credentials_by_their_label(master):
+    grant = new_grant(CLUSTER, "ada", "operator", timedelta(days=1))
+    create_all(master, bindings(grant, *_roles(grant)))
+    for name, labels in (("old", {UNTIL: "1799000000"}), ("new", {UNTIL: "1799000002"}), ("own", {})):
+        metadata = {"name": name, "namespace": "apps", "labels": labels}
+        create_all(master, [{"apiVersion": "v1", "kind": "Secret", "metadata": metadata}])
+    path = "/api/v1/namespaces/apps/secrets?" + urlencode({"labelSelector": f"{UNTIL}<1799000001"})
+    master.run(f"{KUBECTL} --as {grant.user} delete --raw '{path}'")
+    assert master.run(f"{KUBECTL} -n apps get secrets -o name").split() == ["secret/new", "secret/own"]
 
 
 def test_a_certificate_without_bindings_has_no_rights(master, rights):

@@ -53,7 +53,8 @@ class Kept:
 ARRIVING: tuple[Arriving, ...] = (
     Arriving(
         "access.confine_grants",
-        "viewers and operators without a team no longer read other namespaces than the operators', nor the log store; "
+        "viewers and operators without a team no longer read other namespaces than the operators', nor the log store, "
+        "whose `reader` gets a new password; "
         "on a platform with teams they need the `mlops` of this release, and `mlops renew` for schedules that call it",
     ),
     Arriving(

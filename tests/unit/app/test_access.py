@@ -382,6 +382,7 @@ def test_revoking_deletes_the_bindings_and_reports_remaining_rights(tmp_path: Pa
     assert [name for name, _ in masters.scripts] == ["m1", "m2"]
     script = masters.scripts[-1][1]
     assert re.search(rf"delete clusterrolebindings -l mlops-infra-access={one.id} ", script)
+    assert f"delete secrets --all-namespaces -l mlops/credentials={one.id} " in script
     assert re.search(rf"delete rolebindings --all-namespaces -l mlops-infra-access={one.id} ", script)
     assert done.still_valid == register.grants
     assert done.rights_left == (one.user,)

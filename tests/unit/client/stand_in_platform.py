@@ -66,6 +66,9 @@ def is_selected(resource, selector):
 
 
 def _has_label(resource, selector):
+    if "<" in selector:
+        key, limit = selector.split("<")
+        return int(resource["metadata"].get("labels", {}).get(key, limit)) < int(limit)
     key, _, values = re.fullmatch(r"([^= ]*)(=| in )?(.*)", selector).groups()
     value = resource["metadata"].get("labels", {}).get(key)
     return not key or (value in values.strip("()").split(",") if values else value is not None)

@@ -2,6 +2,8 @@
 
 import re
 import threading
+import time
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
 
@@ -227,3 +229,16 @@ def test_a_served_copy_stays_if_the_end_of_its_release_fails(site, monkeypatch):
     site.release("a")
     del site.kubernetes["deployments/chat"]
     assert site.release("b") == {"a", "b"}
+
+
+@pytest.mark.parametrize(("age", "used", "stays"), [(-60, "other", False), (-60, "old", True), (1, "other", True)])
+def test_a_copy_goes_only_if_a_later_report_shows_that_no_team_uses_it(bucket, platform, monkeypatch, age, used, stays):
+    monkeypatch.setattr(stored_weights, "site_settings", lambda: replace(SETTINGS, bucket="datasets", namespaces=["a"]))
+    monkeypatch.setattr(stored_weights, "Api", lambda *_, **__: platform.kubernetes)
+    store_copy(bucket, "old")
+    for kind in ("made", "dropped"):
+        bucket.touch(f"mlops-models/.notes/{kind}/{model('old').url.partition('mlops-models/')[2]}")
+    report = {"time": str(time.time() - age), "addresses": model(used).url}
+    platform.kubernetes["configmaps/weights-of-teams"] = {"metadata": {}, "data": report}
+    job = Site(bucket, platform.kubernetes).job
+    assert bool(stored_weights.StoredWeights(None, "", job, print)._delete_dropped()) is not stays

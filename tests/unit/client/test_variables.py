@@ -13,12 +13,16 @@ from test_releases import DEPLOYMENT, SHOP, _gateways, archives  # noqa: F401
 
 from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.main import run as mlops
-from mlops_infra.client.project.assignments import conceal_values, shown_command
-from mlops_infra.pod.common.contract import ORDER
+from mlops_infra.client.project.assignments import Concealed, conceal_values, shown_command
+from mlops_infra.client.runs import prepare
+from mlops_infra.client.runs.credentials import with_credentials_tag
+from mlops_infra.client.serving import identity
+from mlops_infra.pod.common.contract import ORDER, Recipe
 from mlops_infra.pod.common.programs_release import PROGRAMS
 from mlops_infra.pod.common.store_needs import read_needs
 from mlops_infra.pod.jobs.variables import stored_things_in
 from mlops_infra.pod.node_cache.weight_copies import names_copy
+from mlops_infra.pod.saving.withheld import fingerprints_of
 
 ENV = {"COLOUR": "marked-blue $(HOME)", "HF_TOKEN": "marked-token"}
 WITH_ENV = Options(image="debian", env=ENV)
@@ -108,6 +112,40 @@ def test_an_endpoint_keeps_them_for_keep_and_for_a_rollback(platform, client):
     assert_hidden(platform)
 
 
+def test_an_endpoint_of_release_0_5_still_refuses_what_it_has_withdrawn(platform, client, monkeypatch):
+    def release(line):
+        run = client.serve([line], SHOP, replace(WITH_ENV, env={"MAX_TOKENS": "512"}))
+        platform.run_pod(run)
+        return client.wait(run)
+
+    with monkeypatch.context() as as_before:
+        as_before.setattr(prepare, "conceal_values", Concealed)
+        as_before.setattr(identity, "credentials_of", lambda _: {})
+        as_before.setattr(identity, "_HIDES_VALUES", "unknown")
+        release("A=1 good server")
+        release("A=1 bad server")
+        client.rollback("shop")
+    assert "was rolled back" in release("A=1 bad server").reason
+
+
+def test_kept_credentials_belong_to_their_grant_and_expire_with_it(platform, client):
+    client.run(["true"], WITH_ENV)
+    (first,) = (name for name in platform.kubernetes if name.startswith("secrets/credentials-"))
+    labels = platform.kubernetes[first]["metadata"]["labels"]
+    assert platform.login.variables["MLFLOW_TRACKING_USERNAME"].endswith(labels["mlops/credentials"])
+    client.run(["true"], replace(WITH_ENV, env={"A_KEY": "1"}))
+    assert first in platform.kubernetes
+    labels["mlops/credentials-until"] = "1"
+    client.run(["true"], replace(WITH_ENV, env={"A_KEY": "1"}))
+    assert first not in platform.kubernetes
+
+
+def test_a_file_of_the_home_folder_is_withheld_for_a_credential_but_not_for_the_id_of_a_run(client):
+    recipe = with_credentials_tag(client.session, Recipe(command=[], env=ENV | {"FROM": f"runs:/{ID}/model"}))
+    (found,) = fingerprints_of(recipe, {})
+    assert found.is_in(b"token: marked-token")
+
+
 def test_what_a_variable_names_in_the_store_stays_needed(platform, client):
     copy = f"s3://datasets/mlops-models/a/{'c' * 40}"
     options = Options(image="debian", env={"FROM": f"runs:/{ID}/outputs/model", "WEIGHTS": copy})
@@ -124,6 +162,8 @@ def test_what_a_variable_names_in_the_store_stays_needed(platform, client):
     ("name", "value", "shown"),
     [
         ("API_KEY", ID, ""),
+        ("MODEL_API_KEY", ID, ""),
+        ("RUNPOD", ID, ""),
         ("DSN", f"https://{ID}@example.org/1", ""),
         ("RUN_ID", ID, ID),
         ("A", f"models:/m-{ID}", f"/m-{ID}"),

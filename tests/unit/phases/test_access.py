@@ -1,9 +1,12 @@
 from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from mlops_infra.core import ABSENT, API, ApiObject, Facts, Probe, StepId
+from mlops_infra.addons.logging.addon import ADDON as LOGGING
+from mlops_infra.core import ABSENT, API, ApiObject, Facts, Probe, Secret, StepId
 from mlops_infra.model.checks.cluster import check_access
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import access_phase
@@ -98,3 +101,17 @@ def test_access_waits_only_for_the_first_master(cluster: Cluster, context: Phase
 def test_namespaces_of_the_platform_are_refused(make: Callable[..., Cluster]) -> None:
     cluster = make(access={"operator_namespaces": ["shop", "kube-system", "ingress-nginx"]})
     assert [f.keys[-1] for f in check_access(cluster)] == [1, 2]
+
+
+def test_confining_grants_replaces_the_log_password_that_viewers_could_fetch(
+    make: Callable[..., Cluster], context: PhaseContext, tmp_path: Path
+) -> None:
+    def reader(*, confines: bool, writers: str = "w") -> str:
+        cluster = make(access={"confine_grants": confines}, logging={"store": "victorialogs"})
+        secrets = {name: Secret(name) for name in LOGGING.secrets(cluster)} | {"log-writers": Secret(writers)}
+        given = LOGGING.with_inputs(cluster, replace(context, secrets=secrets), tmp_path).logging
+        assert given is not None
+        return given.reader.reveal()
+
+    assert reader(confines=False) == "log-readers"
+    assert len({"log-readers", reader(confines=True), reader(confines=True, writers="other")}) == 3

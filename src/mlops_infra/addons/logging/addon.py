@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +13,7 @@ from mlops_infra.addons.logging.journals import journals_phase
 from mlops_infra.addons.logging.shared import LOG_PASSWORD, NAMES, NAMESPACE
 from mlops_infra.addons.logging.store import NAME, TITLE, before_store, log_loss_findings, logging_objects
 from mlops_infra.app.guards.capability import GuardsPlans
-from mlops_infra.core import ApiObject, Facts, Phase, Plan, Resource
+from mlops_infra.core import ApiObject, Facts, Phase, Plan, Resource, Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.hosts import Host
@@ -64,6 +65,9 @@ class Logging(RunsOnHosts, HasInputs, GuardsPlans, HasWebPages, IsMonitored):
 
     def with_inputs(self, cluster: Cluster, context: PhaseContext, base: Path) -> PhaseContext:
         admin, reader, writer = (context.secrets[name] for name in self.secrets(cluster))
+        if cluster.access.confine_grants:
+            # Without this setting all viewers could fetch `log-readers` itself. They never had the writers' password.
+            reader = Secret(hmac.new(writer.reveal().encode(), reader.reveal().encode(), "sha256").hexdigest()[:48])
         pipelines = tuple(referenced_text(base, name, "logging.pipelines") for name in cluster.logging.pipelines)
         return replace(context, logging=LoggingInputs(admin, reader, writer, pipelines))
 

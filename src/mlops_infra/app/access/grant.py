@@ -28,6 +28,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.access import AUDITOR, OPERATOR, VIEWER, team_role
 from mlops_infra.phases.grant_bindings import READER
+from mlops_infra.pod.common.secret_files import CREDENTIALS_LABEL
 from mlops_infra.render import render, to_yaml
 from mlops_infra.resources import ENFORCE
 from mlops_infra.transport import Session, Transport
@@ -146,7 +147,14 @@ def revoke(
     _on_a_master(
         context,
         transport,
-        lambda server: render("access/revoke.sh.j2", server=server, label=LABEL, granted=pairs, records=records),
+        lambda server: render(
+            "access/revoke.sh.j2",
+            server=server,
+            label=LABEL,
+            credentials=CREDENTIALS_LABEL,
+            granted=pairs,
+            records=records,
+        ),
         collect=reported,
     )
     rights_left = tuple(user for kind, user in reported if kind == "more")

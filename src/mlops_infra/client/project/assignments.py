@@ -11,6 +11,7 @@ from itertools import takewhile
 from mlops_infra.client.project.shell_commands import SHELLS, TOKEN
 
 ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
+VALUE_PREFIX = "MLOPS_VALUE_"
 _LITERAL = re.compile(r"""([^'"$`\\~<>]|'[^']*'|"[^"$`\\]*")+""")
 """A value that the shell takes as it is."""
 _BEFORE_ASSIGNMENTS = ("export", "env", "then", "else", "do", "time", "exec", "nohup", "{")
@@ -28,7 +29,7 @@ class Concealed:
 
     def reference_for(self, assignment: str, value: str) -> str:
         name = assignment.partition("=")[0]
-        variable = f"MLOPS_VALUE_{len(self.variables) + 1}_{name}"
+        variable = f"{VALUE_PREFIX}{len(self.variables) + 1}_{name}"
         self.variables[variable] = value
         self.assignments.append(assignment)
         return f'{name}="${variable}"'

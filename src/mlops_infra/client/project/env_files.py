@@ -16,7 +16,7 @@ from mlops_infra.client.project.home_paths import paths_with_tilde
 from mlops_infra.client.project.laptop_paths import local_paths_in
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
-from mlops_infra.pod.common.secret_files import SETTINGS_TAG
+from mlops_infra.pod.common.secret_files import NAME_OF_A_CREDENTIAL, SETTINGS_TAG
 
 _OF_THE_PLATFORM = re.compile(
     r"MLOPS_(RUN|POD|HOME|NAMESPACE|INSIDE)|MLFLOW_(TRACKING_\w+|REGISTRY_URI|RUN_ID|EXPERIMENT_ID|WORKSPACE)"
@@ -31,9 +31,6 @@ _OF_ANOTHER_STORE = re.compile(r"AWS_(ACCESS_KEY_ID|ENDPOINT_URL\w*|BEARER_TOKEN
 _PLANNED_WITH = ("MLFLOW_EXPERIMENT_NAME", "PYTHONPATH")
 """These decide a run's experiment and its imports, so they have to be in its recipe."""
 _LOCAL_SERVER = re.compile(r"(//|@)(localhost|127\.0\.0\.1)\b")
-_NAME_OF_A_CREDENTIAL = re.compile(
-    r"(?i)(KEY|TOKEN|SECRET|PASS(WORD|WD|PHRASE)?|PWD|CREDENTIAL|AUTH|COOKIE|(?<![A-Z])(PAT|PW))S?(?![A-Z])"
-)
 _LOGIN_IN_A_VALUE = re.compile(r"(?i)://[^/\s]*@|(password|pwd|token|key|sig)=")
 _RANDOM_VALUE = re.compile(r"(?i)(?=[a-z]*\d)[a-z\d]{20}")
 _NAME_OF_A_DIGEST = re.compile(r"(?i)REVISION|COMMIT|SHA|HASH|DIGEST")
@@ -72,7 +69,7 @@ NO_ENV_FILES = EnvFiles()
 
 
 def is_credential(name: str, value: str) -> bool:
-    if _NAME_OF_A_CREDENTIAL.search(name) or _LOGIN_IN_A_VALUE.search(value):
+    if NAME_OF_A_CREDENTIAL.search(name) or _LOGIN_IN_A_VALUE.search(value):
         return True
     return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)
 

@@ -7,18 +7,25 @@ from __future__ import annotations
 
 import hmac
 import json
+import os
+import time
 from contextlib import suppress
 from dataclasses import replace
+from datetime import datetime
 
+from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.session import ExistsError, Session
 from mlops_infra.client.project.env_files import is_credential
 from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.run_login import PASSWORD
+from mlops_infra.pod.common.run_login import PASSWORD, TICKET_VARIABLE, USER, grant_in, id_of_user
+from mlops_infra.pod.common.secret_files import CREDENTIALS_LABEL, CREDENTIALS_TAG
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.jobs.trials import with_places_filled
-from mlops_infra.pod.jobs.variables import CREDENTIALS_TAG, texts_of
+from mlops_infra.pod.jobs.variables import texts_of
 
-_LABEL = "mlops/credentials"
+_UNTIL = "mlops/credentials-until"
+"""The label of such a Secret with its end, in seconds since 1970."""
+_DAYS_INSIDE_A_RUN = 30
 _REPEATABLE = ("run", "sweep", "schedule")
 _EACH = "mlops.each."
 
@@ -38,11 +45,20 @@ def with_credentials_tag(session: Session, recipe: Recipe) -> Recipe:
 
 
 def store_credentials(session: Session, recipe: Recipe) -> None:
-    """Creates the Secret that the recipe's tag names."""
-    if CREDENTIALS_TAG in recipe.tags and recipe.kind in _REPEATABLE:
-        name = recipe.tags[CREDENTIALS_TAG].split()[0]
-        with suppress(ExistsError):
-            session.api("POST", "secrets", manifest("Secret", name, {_LABEL: ""}, stringData=credentials_of(recipe)))
+    """Creates the Secret that the recipe's tag names, and deletes the expired ones. It lasts as long as its grant."""
+    if CREDENTIALS_TAG not in recipe.tags or recipe.kind not in _REPEATABLE:
+        return
+    grant = id_of_user(session.login.variables[USER])
+    if outer_run():
+        grant = grant_in(os.environ.get(TICKET_VARIABLE, "")) or grant
+        until = time.time() + _DAYS_INSIDE_A_RUN * 86400
+    else:
+        until = datetime.fromisoformat(session.login.expires).timestamp()
+    session.api("DELETE", "secrets", labelSelector=f"{_UNTIL}<{int(time.time())}")
+    name = recipe.tags[CREDENTIALS_TAG].split()[0]
+    labels = {CREDENTIALS_LABEL: grant, _UNTIL: str(int(until))}
+    with suppress(ExistsError):
+        session.api("POST", "secrets", manifest("Secret", name, labels, stringData=credentials_of(recipe)))
 
 
 def with_stored_credentials(session: Session, recipe: Recipe) -> Recipe:

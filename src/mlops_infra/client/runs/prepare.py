@@ -144,6 +144,7 @@ def submission_of_tree(
                 pins = re.findall(r"(?m)^\S+==\S+", locks.get(PYTHON_LOCK, b"").decode())
                 recipe, locks = replace(recipe, needs=replace(recipe.needs, preferred=pins)), {}
     concealed = conceal_values(recipe.command)
+    command_with_values = recipe.command
     shown = shown_command(typed, concealed.assignments)
     recipe = replace(
         _with_experiment(recipe, tree, command.words, usual_experiment),
@@ -155,7 +156,14 @@ def submission_of_tree(
         tags={"mlops.command": shown, **_source_tags(tree, command.words), **origin, **recipe.tags},
     )
     return Submission(
-        session, recipe, Code(tree), locks, say, env_files.secrets, calls_mlops=calls_mlops(tree, command.words)
+        session,
+        recipe,
+        Code(tree),
+        locks,
+        say,
+        env_files.secrets,
+        calls_mlops=calls_mlops(tree, command.words),
+        command_with_values=command_with_values,
     )
 
 

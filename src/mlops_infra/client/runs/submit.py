@@ -101,6 +101,8 @@ class Submission:
     """The `mlops` that goes with new code."""
     calls_mlops: bool = False
     """Whether the command, or a script that it names, shows that it does."""
+    command_with_values: list[str] = field(default_factory=list, repr=False)
+    """The command of new code before its values were concealed."""
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
 

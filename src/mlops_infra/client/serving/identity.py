@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from dataclasses import asdict, replace
 
+from mlops_infra.client.project.assignments import VALUE_PREFIX
 from mlops_infra.client.runs.credentials import credentials_of
 from mlops_infra.client.runs.submit import Submission
 from mlops_infra.client.serving.serving_objects import Serving
 from mlops_infra.pod.common.contract import Rollout
 from mlops_infra.pod.common.image_name import is_pinned
+from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.serving.content import digest_of_values
 
+_HIDES_VALUES = "mlops/hides-values"
+"""The annotation of the pods of an endpoint whose digests let nobody try values of credentials, unlike those of 0.5."""
 _OF_RECIPE = ("command", "model", "folder", "python", "image", "data", "env", "weights")
 _OF_RESOURCES = ("gpus", "gpu_type", "cpus", "memory")
 _OF_THE_RELEASE = (
@@ -26,9 +30,16 @@ _OF_THE_RELEASE = (
 """The fields of Serving that say how a version takes over, and not what it is."""
 
 
-def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> Rollout:
-    """The endpoint's keys have to exist."""
+def with_digests(rollout: Rollout, submission: Submission, serving: Serving, running: Json | None) -> Rollout:
+    """The endpoint's keys have to exist. `running` is its Deployment."""
     recipe = submission.recipe
+    # An endpoint keeps its kind of digests, because they are compared with those that its rollbacks have withdrawn.
+    hides_values = running is None or _HIDES_VALUES in running["spec"]["template"]["metadata"]["annotations"]
+    if hides_values:
+        rollout.serving["deployments"]["spec"]["template"]["metadata"]["annotations"][_HIDES_VALUES] = "true"
+    elif submission.command_with_values:
+        env = {name: value for name, value in recipe.env.items() if not name.startswith(VALUE_PREFIX)}
+        recipe = replace(recipe, command=submission.command_with_values, env=env)
     fields = asdict(recipe)
     program = {name: fields[name] for name in (*_OF_RECIPE, *_OF_RESOURCES)}
     options = {name: value for name, value in asdict(serving).items() if name not in _OF_THE_RELEASE}
@@ -36,7 +47,7 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> 
     if day := serving.options.get("as_of"):
         program["as_of"] = day
     salt = ""
-    if recipe.secrets or credentials_of(recipe):
+    if recipe.secrets or (hides_values and credentials_of(recipe)):
         # Viewers can read the digest, and must not be able to try passwords against it. They cannot read a Secret.
         salt = submission.session.api("GET", f"secrets/serve-{serving.name}")["metadata"]["uid"]
     asked = digest_of_values(program, options, packages, salt, submission.secret_values())

@@ -197,7 +197,7 @@ class NewVersion:
         # Not among the artifacts of the run, which somebody may delete.
         rollout = self._rollout(stored=f"{submission.experiment_id}/versions/{submission.id}.tar.gz")
         rollout = replace(rollout, keeps_keys=not Keys(session, self.serving.name, submission.say).create())
-        rollout = with_digests(rollout, submission, self.serving)
+        rollout = with_digests(rollout, submission, self.serving, _running(session, self.serving.name))
         if values := submission.secret_entries() | entries_for_keeping(self.serving.options):
             session.api("POST", "secrets", manifest("Secret", f"version-{submission.id}", labels, stringData=values))
         return run_of(submission.start(rollout, labels=labels))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from dataclasses import dataclass
 
@@ -11,6 +12,7 @@ from mlops_infra.pod.common.s3 import Bucket
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.node_cache.weight_copies import FOLDER, copy_with, names_copy, read_users, teams_as_user
 
+_OUTDATED = 600
 _TRY_AGAIN = "Try again, or ask your administrator to run `mlops-infra doctor`."
 
 
@@ -40,7 +42,7 @@ def list_copies(session: Session) -> list[Copy]:
     users = read_users(session.items_in_workspace)
     if session.settings.namespaces:
         try:
-            users.append(teams_as_user(session.api))
+            users.append(teams_as_user(session.api, since=time.time() - _OUTDATED))
         except RequestError as error:
             raise InfraError(f"The users of weights cannot be listed: {error}", remedy=_TRY_AGAIN) from None
     return [

@@ -15,6 +15,13 @@ SECRET_TEXTS = (
     rb"MLFLOW_TRACKING_PASSWORD\W+[0-9a-f]{48}",
     rb"AGE-SECRET-KEY-1[A-Z0-9]{50}",
 )
+NAME_OF_A_CREDENTIAL = re.compile(
+    r"(?i)(KEY|TOKEN|SECRET|PASS(WORD|WD|PHRASE)?|PWD|CREDENTIAL|AUTH|COOKIE|(?<![A-Z])(PAT|PW))S?(?![A-Z])"
+)
+CREDENTIALS_TAG = "mlops.credentials"
+"""The tag of a recipe whose `env` has credentials: the Secret that keeps them for `--again`, and then their names."""
+CREDENTIALS_LABEL = "mlops/credentials"
+"""The label of that Secret, with the id of the grant whose revocation deletes it."""
 SETTINGS_TAG = "mlops.settings"
 """The tag of a run with those names of its `--env-file` whose values are ordinary settings, with commas between."""
 

@@ -10,6 +10,7 @@ import json
 import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.contract import Weights
@@ -29,6 +30,7 @@ _DELETING = "deleting"
 _LONGEST_DELETION = 60
 _LONGEST_WAIT = 180
 """After so many seconds the last request of another pod's deletion has ended too."""
+_LONGEST_WAIT_FOR_REPORT = 30
 _RECOUNT = 90
 """The seconds within which MLflow's server learns of freed room."""
 
@@ -159,10 +161,18 @@ class StoredWeights:
                 raise unavailable(f"the API does not list the {kind}")
             return [item for found in lists for item in found["items"]]
 
-        users = read_users(items)
-        if self._settings.namespaces:
-            users.append(teams_as_user(apis[0]))
-        return users
+        teams = [self._teams_from_now_on(apis[0])] if self._settings.namespaces else []
+        return [*teams, *read_users(items)]
+
+    def _teams_from_now_on(self, api: Api) -> User:
+        """Waits for the keeper's next report: an earlier one may lack an endpoint that a team has just released."""
+        now = time.time()
+        for seconds in self._job.every(1):
+            if seconds > _LONGEST_WAIT_FOR_REPORT:
+                break
+            with suppress(RequestError):
+                return teams_as_user(api, since=now)
+        return teams_as_user(api, since=now)
 
     def _wait_for_deletions(self) -> None:
         pods = self._noted(_DELETING)

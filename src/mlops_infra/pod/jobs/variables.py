@@ -9,13 +9,12 @@ from dataclasses import replace
 
 from mlops_infra.pod.common.contract import Recipe
 from mlops_infra.pod.common.model_sources import mlflow_addresses_in
+from mlops_infra.pod.common.secret_files import CREDENTIALS_TAG, NAME_OF_A_CREDENTIAL
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.node_cache.weight_copies import addresses_in
 
 _PREFIX = "MLOPS_ENV_"
 """The agent gets all entries of the Secret as variables, and must not get the program's PATH or its login."""
-CREDENTIALS_TAG = "mlops.credentials"
-"""The tag of a recipe whose `env` has credentials: the Secret that keeps them for `--again`, and then their names."""
 
 
 def secret_entries(env: Mapping[str, str]) -> dict[str, str]:
@@ -33,7 +32,8 @@ def refer_to_secret(container: Json, names: Container[str], secret: str) -> None
 def stored_things_in(name: str, value: str) -> str:
     """Returns the runs, models and weights that a variable names. What deletes files reads pods, and no Secrets."""
     # Many keys look like the id of a run.
-    if re.fullmatch(r"[0-9a-f]{32}", value) and re.search("RUN|MODEL", name):
+    names_a_run = re.search("(^|_)(RUN|MODEL)(_|$)", name) and not NAME_OF_A_CREDENTIAL.search(name)
+    if names_a_run and re.fullmatch(r"[0-9a-f]{32}", value):
         return value
     return " ".join([*mlflow_addresses_in(value), *addresses_in(value)])
 

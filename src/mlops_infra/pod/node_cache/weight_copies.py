@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -25,7 +24,6 @@ _USERS = (
 """In the order in which one object hands a copy on to the next, so that none is missed between two requests."""
 OF_TEAMS = "weights-of-teams"
 """The ConfigMap in which the keeper of the ML services notes the copies outside their buckets that teams use."""
-_OUTDATED = 600
 
 
 def copy_with(url: str) -> str:
@@ -69,9 +67,12 @@ def addresses_in(text: str) -> list[str]:
     return sorted(set(_ADDRESS.findall(text)))
 
 
-def teams_as_user(api: Callable[..., Any]) -> User:
-    """Returns what the teams use, for those who cannot read their namespaces. Raises RequestError if unknown."""
+def teams_as_user(api: Callable[..., Any], since: float) -> User:
+    """Returns what the teams use, for those who cannot read their namespaces.
+
+    Raises RequestError unless the keeper has begun to look after the time `since`.
+    """
     noted = (api("GET", f"configmaps/{OF_TEAMS}", namespace="mlops-ml") or {}).get("data", {})
-    if time.time() - float(noted.get("time", 0)) > _OUTDATED:
+    if float(noted.get("time", 0)) <= since:
         raise unavailable("the keeper of the ML services has not reported which of them the teams use")
     return User("teams", "a team", noted["addresses"])

@@ -8,8 +8,15 @@ from collections.abc import Mapping, Sequence
 from typing import BinaryIO, NamedTuple
 
 from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.common.model_sources import names_in
 from mlops_infra.pod.common.run_login import PASSWORD, SECRET_KEY
-from mlops_infra.pod.common.secret_files import SECRET_NAME, SETTINGS_TAG, has_secret_text
+from mlops_infra.pod.common.secret_files import (
+    CREDENTIALS_TAG,
+    NAME_OF_A_CREDENTIAL,
+    SECRET_NAME,
+    SETTINGS_TAG,
+    has_secret_text,
+)
 from mlops_infra.pod.snapshots.packs import digest_of
 
 _SHORTEST = 8
@@ -41,8 +48,13 @@ class Fingerprint(NamedTuple):
 
 
 def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:
-    """Returns those of the user's secrets, and of the logins that the platform gives to a run."""
+    """Returns those of the user's secrets and credentials, and of the logins that the platform gives to a run."""
     names = set(recipe.secrets) - set(recipe.tags.get(SETTINGS_TAG, "").split(","))
+    for name in recipe.tags.get(CREDENTIALS_TAG, "").split()[1:]:
+        # The id of a run or a model looks random too, and results often have it.
+        if NAME_OF_A_CREDENTIAL.search(name) or not names_in(recipe.env[name]):
+            names.add(name)
+            variables = {**variables, name: recipe.env[name]}
     found = []
     for name in sorted(names | {PASSWORD, SECRET_KEY, "JUPYTER_TOKEN"}):
         value = os.fsencode(variables.get(name, "").strip())

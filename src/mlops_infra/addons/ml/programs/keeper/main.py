@@ -31,7 +31,7 @@ from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2
-PERIODS = {"runs": 0.2, "images": 0.2, "needed images": 10, "weights": 60}
+PERIODS = {"runs": 0.2, "images": 0.2, "needed images": 10, "weights": 10}
 """The other pauses. Watchers with a short one wait for a change themselves."""
 WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
     "garage": garage_watch.watch,
