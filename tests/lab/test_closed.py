@@ -27,7 +27,9 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(5400),
-    pytest.mark.covers("model/defaults.py", "phases/access.py", "phases/host/firewall*.py", "templates/firewall", "SECURITY.md"),
+    pytest.mark.covers(
+        "model/defaults.py", "phases/access.py", "phases/host/firewall*.py", "templates/firewall", "SECURITY.md"
+    ),
 ]
 
 PAGE = Path(__file__).parents[2] / "SECURITY.md"
@@ -198,8 +200,11 @@ def kubeconfig_with(grant, name, login):
 
 
 def logins_of_pod(lab, grant, pod, variables):
-    account = f"-n {pod['metadata']['namespace']} create token {pod['spec']['serviceAccountName']}"
-    token = lab.kubectl(f"{account} --bound-object-kind=Pod --bound-object-name={pod['metadata']['name']}").strip()
+    """The variables with the token of the pod's first container, which for a run is the agent's."""
+    place = (
+        f"-n {pod['metadata']['namespace']} exec {pod['metadata']['name']} -c {pod['spec']['containers'][0]['name']}"
+    )
+    token = lab.kubectl(f"{place} -- cat /var/run/secrets/kubernetes.io/serviceaccount/token").strip()
     return variables | kubeconfig_with(grant, pod["metadata"]["name"], {"token": token})
 
 
