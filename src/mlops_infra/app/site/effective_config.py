@@ -44,13 +44,20 @@ def effective_yaml(config: Path, lab: bool = False) -> tuple[str, SiteContext]: 
     yaml.width = 4096
     yaml.indent(mapping=2, sequence=4, offset=2)
     out = io.StringIO()
-    shown = effective(site.cluster)
+    shown = CommentedMap(effective(site.cluster))
     versions = shown["versions"] = CommentedMap(shown["versions"])
     kubernetes = versions["kubernetes"]
     for name, version in tested_with(kubernetes).items():
         is_named = not is_omitted(site.document, f"versions.{name}")
         if versions[name] != version and is_named and (name not in components() or is_pinned(name, versions[name])):
             versions.yaml_add_eol_comment(f"pinned; {version} was tested with this Kubernetes", name)
+    # These two have no value that stands for their default.
+    if site.cluster.security.firewall is None:
+        shown.yaml_add_eol_comment(
+            "`firewall` is omitted: it closes pods and the platform's ports, but no node ports", "security"
+        )
+    if site.cluster.network.policies is None and site.cluster.network.is_ours and not site.cluster.is_adopted:
+        shown.yaml_add_eol_comment("`policies` is omitted: they are enforced, unless `plan` says otherwise", "network")
     yaml.dump(shown, out)
     return out.getvalue(), site
 
