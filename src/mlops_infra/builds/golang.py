@@ -189,7 +189,8 @@ def build(
         shared = libraries_of(program.kubernetes, cache, toolchain) if program.kubernetes else libraries
         source = into / ".source"
         if program.left_out or program.edits:
-            _copy_source(program, find_go(cache, say, program.required_go), source)
+            downloader = toolchain if program.required_go == OLDEST_GO else find_go(cache, say, program.required_go)
+            _copy_source(program, downloader, source)
         try:
             _compile(program, toolchain, into, shared, compiled)
         except MirrorError:

@@ -129,13 +129,13 @@ def test_plugins_are_left_out_of_a_copy(go: Path, tmp_path: Path) -> None:
 
     class Keeping(Toolchain):
         def compile(self, *arguments: str, cwd: Path, what: str, **more: Any) -> None:
-            copied.append((cwd / "source" / "plugins.go").read_text())
+            copied.append((cwd.parent / ".source" / "plugins.go").read_text())
             super().compile(*arguments, cwd=cwd, what=what, **more)
 
     cache = Cache(tmp_path / "products")
     build(components.coredns("1.11.3"), cache, Keeping(go, "go1.26.8"), say, libraries={})
     assert "plugin/cache" in copied[0] and "azure" not in copied[0]
-    assert "\tgithub.com/coredns/coredns => ./source" in calls(go)
+    assert "\tgithub.com/coredns/coredns => ../.source" in calls(go)
 
 
 def test_libraries_are_what_kubernetes_requires(go: Path, tmp_path: Path) -> None:
