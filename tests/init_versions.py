@@ -1,4 +1,4 @@
-"""The versions that ran when a lab test of a file from `init` last passed: test_init.py, or test_one_server.py."""
+"""The versions that ran when a lab test of a file from `init` last passed."""
 
 import json
 from pathlib import Path
@@ -17,8 +17,8 @@ def versions_of(cluster):
     return {name: version for name, version in cluster.versions.model_dump(mode="json").items() if name in enabled}
 
 
-def record_pass(config):
-    """A component that this platform does not have keeps the version with which it last passed."""
-    with_overlay = open_site(config, lab=True).cluster
-    versions = json.loads(RECORD.read_text()) | versions_of(with_overlay)
+def record_pass(config, only=None):
+    """A component that this platform lacks, or that `only` omits, keeps the version with which it last passed."""
+    ran = versions_of(open_site(config, lab=True).cluster)
+    versions = json.loads(RECORD.read_text()) | {name: ran[name] for name in only or ran}
     RECORD.write_text(json.dumps(versions, indent=2) + "\n")

@@ -21,6 +21,7 @@ from platform_lab import PlatformLab, wait_for
 from ruamel.yaml import YAML
 from workbench_site import Member
 
+from init_versions import record_pass
 from mlops_infra.pod.common.tracking import log_name
 
 pytestmark = [
@@ -349,3 +350,4 @@ def rebooted(lab, work):
 def test_both_tables_hold_after_a_reboot(lab, work, rebooted, other_pod):
     assert_teams_are_separated(lab, work, start_server(rebooted), other_pod)
     assert_ports_are_as_documented(lab, other_pod)
+    record_pass(lab.config, only=["kube_router"])

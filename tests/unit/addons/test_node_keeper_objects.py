@@ -92,7 +92,7 @@ def test_its_login_opens_neither_the_registry_nor_a_bucket(monkeypatch):
     monkeypatch.setenv("S3_KEYS", "[]")
     monkeypatch.setattr(logins, "working", lambda *_: garage)
     monkeypatch.setattr(logins, "allow", lambda _, key, *__, **___: allowed.append(key.name))
-    logins.s3(None, {"buckets": ["data"], "garage": ["garage"]}, grants)
+    logins.s3(None, {"buckets": ["data"], "writers": {}, "garage": ["garage"]}, grants)
     nodes = {"data": dict.fromkeys(("htpasswd", "login"), base64.b64encode(b"nodes:x").decode())}
     api = SimpleNamespace(call=lambda *_: nodes, get=str, patch=lambda _, body: written.append(body), items=garage)
     logins.registry(api, {}, grants)

@@ -15,8 +15,6 @@ import pytest
 from mlops_infra.app.init.ansible.inventory import read_inventory
 from mlops_infra.cli.main import run
 from mlops_infra.model.load import load_cluster
-from mlops_infra.model.releases.addons import supported_addons
-from mlops_infra.model.releases.data import releases
 from mlops_infra.render.foreign import evaluate
 
 KUBESPRAY = """\
@@ -219,7 +217,6 @@ taints: [{key: gpu, value: "true", effect: NoSchedule}]}
           masters:
             - {name: m1, address: "2001:db8::11", internal_address: 10.3.0.11, \
 taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}, {key: a, effect: NoExecute}]}
-        network:
         """,
         ("m1: not taken as a load balancer", "e1: not taken from `etcd`: etcd runs on the masters"),
     ),
@@ -484,23 +481,12 @@ def test_an_inventory_becomes_a_valid_cluster(
     inventory = write(tmp_path / "inventory", case.files)
     assert run(["init", "--from-ansible", str(inventory)]) == 0, capsys.readouterr().err
     lines = (site / "cluster.yaml").read_text().splitlines()
-    always = {"versions:", f'  kubernetes: "{releases().newest_platform}"', "ingress:", "  controller: traefik"}
-    always |= {"logging:", "  store: victorialogs", "security:", "  encrypt_secrets: true"}
-    always |= {"network:", "  backend: vxlan-direct", "containerd:", "  max_open_files: 1048576"}
-    always |= {"kubelet:", "  config:"}
-    always |= {"    systemReserved: {cpu: 100m, memory: 256Mi}", "    kubeReserved: {cpu: 100m, memory: 512Mi}"}
-    always |= {"    evictionHard:", "      memory.available: 500Mi", "      nodefs.available: 10%"}
-    always |= {"      nodefs.inodesFree: 5%", "      imagefs.available: 15%", "      imagefs.inodesFree: 5%"}
-    always |= {'  flannel: "0.28.11"', '  metallb: "0.16.2"', "  protect_platform: true"}
-    always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
     assert ("compact: true" in lines) == (len(load_cluster(site / "cluster.yaml").cluster.nodes) == 1)
-    always.add("compact: true")
-    written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]
-    expected = [line for line in dedent(case.written).splitlines() if line != "network:"]
+    written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line != "compact: true"]
+    expected = dedent(case.written).splitlines()
     if "  lb:" in expected:
         expected += [*["lb:"] * ("lb:" not in expected), "  ingress: {proxy_protocol: true}"]
-    expected += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
-    assert written == [*expected, "backup:", "  schedule: {enabled: true}"]
+    assert written == expected
     said = capsys.readouterr().err
     assert [note for note in case.notes if said.count(note) != 1] == []
     assert said.count(str(inventory.parent)) == len(case.notes)

@@ -43,7 +43,7 @@ def test_an_idle_run_is_warned_and_ends_as_stopped_with_its_files(platform, clie
     job = platform.kubernetes[f"jobs/{idle_run.job}"]
 
     def act_as_the_sidecar(method, what):
-        load = load_of(platform.kubernetes.get(what, job)["metadata"]["annotations"], time.time())
+        load = load_of(platform.kubernetes.get(what, job)["metadata"].get("annotations", {}), time.time())
         if load and load.warned_seconds is not None and not job["status"]:
             assert load.idle_seconds >= 2
             stop_as_idle(job)

@@ -318,7 +318,6 @@ ROWS: tuple[tuple[str, str, str], ...] = (
     ("56", "a lone load balancer, the shared address", "lb.single lb.vip"),
     ("57", "old processes of HAProxy", "lb.workers"),
     ("58", "Flannel, pod networks, MTU, VXLAN", "cni.flannel cni.podcidr net.mtu net.routes net.vxlan node.network"),
-    ("58", "network policies", "policies.enforcer policies.writer policies.closed"),
     ("59", "a bridge left over", "cni.leftover"),
     ("60", "the cluster's DNS", "dns.cluster dns.service dns.answer dns.loop"),
     ("61", "kube-proxy", "svc.kubeproxy"),
@@ -343,6 +342,7 @@ ROWS: tuple[tuple[str, str, str], ...] = (
     ("76", "end of life", "version.eol"),
     ("77", "a golden prediction", "[the platform installs no model server yet]"),
     ("78", "GPUs", "node.devices"),
+    ("79", "network policies", "policies.enforcer policies.writer policies.closed"),
 )
 
 
@@ -352,7 +352,7 @@ def test_every_known_problem_has_a_check_or_a_reason_for_none(number: str, what:
 
 
 def test_the_list_of_problems_is_complete() -> None:
-    assert [int(row[0]) for row in ROWS] == list(range(1, 79))
+    assert [int(row[0]) for row in ROWS] == list(range(1, 80))
     assert [row[0] for row in ROWS if row[2].startswith("[")] == ["77"]
     assert len(CHECKS) >= 78
 

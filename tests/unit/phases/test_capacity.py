@@ -44,7 +44,7 @@ def test_a_compact_server_with_two_cores_has_no_finding():
 def test_two_cores_are_refused_without_compact():
     (found,) = judged(*server(compact=False), machine())
     assert found.severity == "refuse"
-    assert "request 1.99 CPUs on gpu-1, and the kubelet's reservations leave 1.8 CPUs" in found.brief
+    assert "request 2.015 CPUs on gpu-1, and the kubelet's reservations leave 1.8 CPUs" in found.brief
     assert "the control plane (0.65 CPUs)" in found.cause
     assert "`compact: true`" in found.remedy
 
