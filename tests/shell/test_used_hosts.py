@@ -111,7 +111,7 @@ def test_the_firewall_does_not_close_a_port_that_docker_publishes(host: Sandbox)
 
 
 def test_what_apt_would_remove_is_refused_unless_the_plan_shows_it(host: Sandbox) -> None:
-    offered = {"systemd-timesyncd": DAEMON, "chrony": DAEMON, "tool": "Conflicts: old-tool"}
+    offered = {"systemd-timesyncd": DAEMON, "chrony": DAEMON, "tool": "Conflicts: old-tool", "nftables": "", "age": ""}
     packages(host, {"ntpsec": DAEMON, "old-tool": ""}, offered)
     assert found(host) == found(host, host={"time_sync": "chrony"}) == []
     (one,) = found(host, host={"extra_packages": ["tool"]})
