@@ -108,8 +108,8 @@ class TestFromBareHosts:
         before = {host: lab.sessions(host) for host in HOSTS}
         answer = lab.up()
         opened = {host: lab.sessions(host) - before[host] - 1 for host in HOSTS}  # without the session that counts
-        # About 65, with the lookup of packages and images; a busy API server is read again.
-        assert sum(opened.values()) <= 75, opened
+        # About 85, with the lookup of packages and images and the firewall's trial; a busy API server is read again.
+        assert sum(opened.values()) <= 95, opened
         assert not answer["plan"]["problems"]
         assert {n["name"]: n["ready"] for n in answer["status"]["nodes"]} == dict.fromkeys(NODES, True)
         wait_for(lambda: all(lab.nodes().values()))

@@ -387,7 +387,7 @@ def test_an_ubuntu_archive_that_another_key_of_the_keyring_signed_is_refused(wor
 def test_the_option_names_the_releases_and_a_later_build_keeps_them(world, archive, tmp_path, monkeypatch, capsys):
     archive()
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("mlops_infra.mirror.MirrorPlan", plan)
+    monkeypatch.setattr("mlops_infra.mirror.MirrorPlan.of_defaults", plan)
     command = ["mirror", "build", "m", "--from=upstream", "--json"]
     command += [f"--home={public}={url}" for public, url in world.homes.instead.items()]
     assert run([*command, "--release=noble"]) == 0
