@@ -25,9 +25,7 @@ nav:
           - how-to/queue.md
           - how-to/schedule.md
           - how-to/log-a-run.md
-          - how-to/from-laptop.md
-          - how-to/from-slurm.md
-          - how-to/older-projects.md
+          - how-to/existing-projects.md
           - how-to/own-image.md
       - Serve:
           - how-to/serve.md
@@ -41,7 +39,6 @@ nav:
           - reference/results.md
           - reference/endpoints.md
           - reference/disruptions.md
-          - reference/queue.md
           - reference/python-client.md
   - For administrators:
       - Set up:

@@ -176,6 +176,7 @@ def test_mistakes_are_found_in_command_lines(line: str, why: str) -> None:
 
 def test_options_that_guides_name_without_a_command_exist() -> None:
     known = {name for option in typer.main.get_command(app).commands["run"].params for name in option.opts}
-    for page in ("data-folders.md", "from-laptop.md", "older-projects.md"):
-        named = set(re.findall(r"`(--[\w-]+)", (ROOT / "docs/how-to" / page).read_text()))
+    for page in ("data-folders.md", "existing-projects.md"):
+        ours = (ROOT / "docs/how-to" / page).read_text().partition("## Coming from Slurm")[0]
+        named = set(re.findall(r"`(--[\w-]+)", ours))
         assert named and named <= known, page

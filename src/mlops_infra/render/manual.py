@@ -11,6 +11,14 @@ from pathlib import Path
 from mlops_infra.errors import UsageError
 from mlops_infra.render.packaged import packaged_path
 
+MERGED_PAGES = {
+    "how-to/from-laptop": "how-to/existing-projects",
+    "how-to/from-slurm": "how-to/existing-projects",
+    "how-to/older-projects": "how-to/existing-projects",
+    "reference/queue": "how-to/queue",
+}
+"""The names of former pages, each with the page that has its topic now."""
+
 
 @dataclass(frozen=True)
 class Page:
@@ -38,7 +46,10 @@ def find_page(wanted: str) -> Page:
     """Returns the page with this name or path, or with this end of one. Raises UsageError unless there is just one."""
     name = wanted.partition("#")[0].lower().lstrip("./").removeprefix("docs/").removesuffix(".md")
     pages = list_pages()
-    found = [page for page in pages if f"/{page.name.lower()}".endswith(f"/{name}")]
+    found = [page for page in pages if _ends_with(page.name, name)]
+    if not found:
+        successors = {present for former, present in MERGED_PAGES.items() if _ends_with(former, name)}
+        found = [page for page in pages if page.name in successors]
     if len(found) == 1:
         return found[0]
     if found:
@@ -50,6 +61,10 @@ def find_page(wanted: str) -> Page:
     elif similar := get_close_matches(name.rpartition("/")[2], [page.file.stem for page in pages], n=1):
         remedy = f"Did you mean {similar[0]}? {remedy}"
     raise UsageError(f"The manual has no page `{wanted}`", remedy=remedy)
+
+
+def _ends_with(path: str, name: str) -> bool:
+    return f"/{path.lower()}".endswith(f"/{name}")
 
 
 def _pages_that_mention(words: str, pages: list[Page]) -> list[str]:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.cli.main import run
-from mlops_infra.render.manual import find_page
+from mlops_infra.render.manual import MERGED_PAGES, find_page
 
 ROOT = Path(__file__).parents[3]
 
@@ -22,6 +22,15 @@ ROOT = Path(__file__).parents[3]
 def test_a_page_is_printed_unchanged(name, capsys):
     assert run(["docs", name]) == 0
     assert capsys.readouterr().out == (ROOT / "docs/how-to/serve.md").read_text()
+
+
+@pytest.mark.parametrize(("former", "present"), MERGED_PAGES.items())
+def test_the_name_of_a_merged_page_leads_to_its_topic(former, present):
+    assert find_page(f"docs/{former}.md").name == present
+
+
+def test_the_end_of_a_former_name_is_enough():
+    assert "sbatch" in find_page("from-slurm").text
 
 
 def test_every_listed_page_opens(capsys):
@@ -36,7 +45,7 @@ def test_every_listed_page_opens(capsys):
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("queue", "how-to/queue, reference/queue"),
+        ("readme", "decisions/README, reference/checks/README"),
         ("ddp", "most: how-to/distributed"),
         ("137", "how-to/failed-run"),
         ("bakup", "Did you mean backup?"),

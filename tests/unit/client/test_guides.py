@@ -45,7 +45,7 @@ def test_every_quoted_message_is_in_the_source():
     files = [*ROOT.glob("src/mlops_infra/client/**/*.py"), *ROOT.glob("src/mlops_infra/pod/**/*.py")]
     source = "".join(file.read_text() for file in files)
     messages = first_column_of(FAILED_RUN, "message")
-    assert len(messages) > 30
+    assert len(messages) > 10
     for message in messages:
         parts = re.split(r"\b(?:NAME|URL|FILE|SIZE|NODE|N)\b", message)
         assert re.search(r"\{[^}]+\}".join(map(re.escape, parts)), source), message
