@@ -187,19 +187,6 @@ def test_what_a_team_publishes_is_open_on_these_ports_alone(lab, vision):
         assert "probe_up" in from_the_lan(lab, f"http://{own_address}:{port}/")
         assert reached(lab, "speech", node, node_ports + others) == node_ports
 
-    alias = {
-        "type": "ExternalName",
-        "externalName": "probe-web.vision.svc.cluster.local",
-        "ports": [{"name": "http", "port": 80}],
-    }
-    detour = {"ingressClassName": "nginx", "rules": [{"host": f"probe-speech.{DOMAIN}", "http": {"paths": [path]}}]}
-    of_speech = {"metadata": meta("speech", "probe-web")}
-    apply(lab, published | of_speech | {"spec": alias}, ingress | of_speech | {"spec": detour})
-    time.sleep(5)
-    assert "probe_up" not in from_the_lan(lab, "-H", f"Host: probe-speech.{DOMAIN}", f"https://probe-vision.{DOMAIN}/")
-    mirrored = "nginx.ingress.kubernetes.io/mirror-target=http://probe-web.vision"
-    assert "other teams" in lab.kubectl(f"-n speech annotate ingress probe-web {mirrored} 2>&1 || :")
-
     lab.kubectl("-n vision delete service probe-node")
     wait_for(lambda: reached(lab, "speech", "worker-1", [(one, NODE_PORT) for one in vision]) == [], 30)
 

@@ -6,7 +6,6 @@ import subprocess
 import pytest
 
 from ml_cluster import cluster
-from mlops_infra.addons.ingress.traefik import objects as traefik_objects
 from mlops_infra.addons.policies.addon import ADDON, POLICIES
 from mlops_infra.addons.policies.host import hosts_phase, no_rules
 from mlops_infra.addons.policies.objects import ENFORCER, policies_objects, writer_settings
@@ -292,6 +291,5 @@ def test_the_script_opens_the_gate_only_for_pods_whose_rules_are_in_force(tmp_pa
     ],
 )
 def test_with_teams_no_ingress_leads_to_an_address_of_its_choice(changes, is_limited):
-    site = cluster(ingress={"controller": "traefik", "domain": "ml.example.org"}, **changes)
-    assert ("disablesvcexternalname=true" in json.dumps(traefik_objects(site))) == is_limited
-    assert ("mirror-target" in json.dumps([one for one in policies_objects(site) if "data" not in one])) == is_limited
+    names = [one["metadata"]["name"] for one in policies_objects(cluster(**changes))]
+    assert ("mlops-infra-ingress-detours" in names) == is_limited

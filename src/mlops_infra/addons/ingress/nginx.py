@@ -94,9 +94,6 @@ def _patch_deployment(deployment: dict[str, Any], cluster: Cluster) -> None:
     container["image"] = cluster.ingress.image or f"{image}@{pinned_digests()[image]}"
     # By default the controller waits 10 s after nginx has exited, while the pod refuses all connections.
     container["args"] += [f"--shutdown-grace-period={_GRACE}", "--post-shutdown-grace-period=0"]
-    if cluster.separates_teams:
-        # Such a Service could lead to another team's backend, past the login of its Ingress.
-        container["args"].append("--disable-svc-external-name")
     if cluster.ingress.domain:
         container["args"].append(f"--default-ssl-certificate={CERTIFICATE.namespace}/{CERTIFICATE.name}")
     if cluster.has_monitoring:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+from mlops_infra.addons.policies.detours import detour_policy
 from mlops_infra.addons.policies.host import TABLE, gate_rules
 from mlops_infra.addons.policies.programs.rules import PREFIX, Settings
 from mlops_infra.core import ApiObject
@@ -49,6 +50,7 @@ def writer_settings(cluster: Cluster) -> Settings:
 
 
 def policies_objects(cluster: Cluster) -> tuple[Manifest, ...]:
+    settings = writer_settings(cluster)
     is_ipv6 = ":" in cluster.network.pod_cidr
     restore = "ip6tables-restore" if is_ipv6 else "iptables-restore"
     script = render("policies/restore.sh.j2", folder=_FILES, table=TABLE, has_gate=cluster.network.is_ours)
@@ -66,8 +68,8 @@ def policies_objects(cluster: Cluster) -> tuple[Manifest, ...]:
         prefix=PREFIX,
         owner=_OWNER,
         files=programs.files,
-        command=shipping.command(_PROGRAM, _OWNER, json.dumps(writer_settings(cluster))),
+        command=shipping.command(_PROGRAM, _OWNER, json.dumps(settings)),
         programs=programs.volume(WRITER.name),
         programs_folder=shipping.FOLDER,
     )
-    return *writer, *enforcer
+    return *detour_policy(cluster, settings), *writer, *enforcer

@@ -14,7 +14,7 @@ PREFIX = "mlops-infra-"
 """The start of the names of our policies. Users cannot write those."""
 USERS = f"{PREFIX}users"
 PRIVATE_PORTS = f"{PREFIX}private-ports"
-_NGINX = "nginx.ingress.kubernetes.io/"
+NGINX = "nginx.ingress.kubernetes.io/"
 _LAST_PORT = 65535
 
 Policies = dict[tuple[str, str], Json]
@@ -109,11 +109,11 @@ def _backends(ingress: Json) -> Iterator[tuple[str, str, int | str | None]]:
             port = backend["service"].get("port", {})
             yield namespace, backend["service"]["name"], port.get("number") or port.get("name")
     annotations = ingress["metadata"].get("annotations", {})
-    if f"{_NGINX}default-backend" in annotations:
-        yield namespace, annotations[f"{_NGINX}default-backend"], None
+    if f"{NGINX}default-backend" in annotations:
+        yield namespace, annotations[f"{NGINX}default-backend"], None
     for key in ("auth-url", "mirror-target"):
         try:
-            url = urlsplit(annotations.get(_NGINX + key, "").partition("$")[0])
+            url = urlsplit(annotations.get(NGINX + key, "").partition("$")[0])
             number = url.port or (443 if url.scheme == "https" else 80)
         except ValueError:
             continue
