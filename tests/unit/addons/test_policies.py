@@ -250,8 +250,9 @@ def test_the_gate_is_loaded_again_whenever_nftables_service_has_deleted_it():
 RULES = """\
 *filter
 -A KUBE-POD-FW-A -m mark ! --mark 0x10000/0x10000 -j REJECT \n\
--A KUBE-ROUTER-OUTPUT -m comment --comment "to POD name:a" -d 10.244.1.7 -j KUBE-POD-FW-A
--A KUBE-ROUTER-OUTPUT -m comment --comment "from POD name:a" -s 10.244.1.7 -j KUBE-POD-FW-A \n\
+-A KUBE-ROUTER-OUTPUT -m comment --comment "vision/ray in" -d 10.244.1.7 -j KUBE-POD-FW-A
+-A KUBE-ROUTER-INPUT -m comment --comment "vision/ray out" -s 10.244.1.7 -j KUBE-POD-FW-A \n\
+-A KUBE-ROUTER-INPUT -m comment --comment "ray/head out" -s 10.244.1.8 -j KUBE-POD-FW-B \n\
 -A KUBE-ROUTER-INPUT -m mark --mark 0x20000/0x20000 -j ACCEPT
 -A KUBE-ROUTER-INPUT -j KUBE-NWPLCY-TAIL
 -A KUBE-NWPLCY-COMMON -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
@@ -273,13 +274,16 @@ def test_the_script_opens_the_gate_only_for_pods_whose_rules_are_in_force(tmp_pa
     variables = {"PATH": f"{tmp_path}/ours:{tmp_path}/real:/usr/bin:/bin"}
     done = subprocess.run(command, input=RULES, text=True, cwd=tmp_path, env=variables, check=False)
     targets = [line.split()[-1] for line in (tmp_path / "restored").read_text().splitlines()]
-    assert targets == ["*filter", "DROP", "KUBE-POD-FW-A", "KUBE-POD-FW-A", "ACCEPT", "COMMIT"]
+    assert targets == ["*filter", "DROP", "KUBE-POD-FW-A", "KUBE-POD-FW-A", "KUBE-POD-FW-B", "ACCEPT", "COMMIT"]
     assert done.returncode == status
     assert (tmp_path / "gate").exists() == (tmp_path / "enforced").exists() == (status == 0)
     if status == 0:
-        chain = "inet mlops_infra_pods enforced"
-        ending = f"flush chain {chain}\nadd rule {chain} ip daddr 10.244.1.7 accept\n"
-        assert (tmp_path / "gate").read_text().endswith(ending)
+        assert (tmp_path / "gate").read_text().splitlines()[-4:] == [
+            "flush chain inet mlops_infra_pods enforced",
+            "add rule inet mlops_infra_pods enforced ip daddr 10.244.1.7 accept",
+            "flush chain inet mlops_infra_pods readers",
+            "add rule inet mlops_infra_pods readers ip saddr 10.244.1.8 accept",
+        ]
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from mlops_infra.phases.addon.capabilities import IsMonitored, OnHost, RunsOnHos
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.pod.common.text import some_of
 from mlops_infra.resources import Packages
 
 if TYPE_CHECKING:
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
 __all__ = ["ADDON", "POLICIES"]
 
 POLICIES = ApiList("networkpolicies", api_version="networking.k8s.io/v1")
-_MOST_NAMED = 5
 
 
 def _dormant_policies(api: Facts) -> list[str]:
@@ -51,10 +51,7 @@ def _reason_to_wait(cluster: Cluster, api: Facts) -> str:
     dormant = _dormant_policies(api)
     if not dormant:
         return ""
-    names = ", ".join(dormant[:_MOST_NAMED])
-    if len(dormant) > _MOST_NAMED:
-        names += f" and {len(dormant) - _MOST_NAMED} more"
-    return f"these would take effect too: {names}"
+    return f"these would take effect too: {some_of(dormant)}"
 
 
 class Policies(RunsOnHosts, GuardsPlans, IsMonitored):

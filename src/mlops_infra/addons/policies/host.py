@@ -7,7 +7,9 @@ import ipaddress
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.host.firewall_rules import host_addresses
 from mlops_infra.phases.passes.waits import READY
+from mlops_infra.phases.preflight.ports import is_ipv4, ports_without_login
 from mlops_infra.render import render
 from mlops_infra.resources import File, GuardedCommand, UnitState, daemon_reload
 
@@ -57,7 +59,15 @@ def gate_rules(cluster: Cluster) -> str:
     """Returns the table, for `nft -f`. It is empty with another CNI plugin, whose interfaces are not known."""
     network = cluster.network
     dns = ipaddress.ip_network(network.service_cidr)[10]
-    return render("policies/gate.nft.j2", table=TABLE, has_gate=network.is_ours, pods=network.pod_cidr, dns=str(dns))
+    return render(
+        "policies/gate.nft.j2",
+        table=TABLE,
+        has_gate=network.is_ours,
+        pods=network.pod_cidr,
+        dns=str(dns),
+        hosts=list(filter(is_ipv4, host_addresses(cluster))),
+        metrics_ports=ports_without_login(cluster) if cluster.security.has_firewall else (),
+    )
 
 
 def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:

@@ -53,7 +53,11 @@ def policies_objects(cluster: Cluster) -> tuple[Manifest, ...]:
     settings = writer_settings(cluster)
     is_ipv6 = ":" in cluster.network.pod_cidr
     restore = "ip6tables-restore" if is_ipv6 else "iptables-restore"
-    script = render("policies/restore.sh.j2", folder=_FILES, table=TABLE, has_gate=cluster.network.is_ours)
+    # The queue reads the figures of the GPUs from the hosts' exporters.
+    readers = [*settings["trusted"], *(addon.namespace for addon in addons(cluster) if addon.name == "queue")]
+    script = render(
+        "policies/restore.sh.j2", folder=_FILES, table=TABLE, has_gate=cluster.network.is_ours, readers=readers
+    )
     enforcer = manifests(
         "policies/enforcer",
         cluster,

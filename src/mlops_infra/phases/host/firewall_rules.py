@@ -12,7 +12,7 @@ from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.preflight.ports import NODE_PORTS, Guarded, guarded_ports
 from mlops_infra.render import render
 
-__all__ = ["rules"]
+__all__ = ["host_addresses", "rules"]
 
 _EARLY_INTERFACES = ("cni-podman*", "nerdctl0")
 """Pods that start before Flannel, such as CoreDNS, join the network of Podman or nerdctl where a host has one."""
@@ -76,15 +76,19 @@ def _range(cidr: str) -> _Range:
     return _Range(cidr, "ip" if version == 4 else "ip6", version)
 
 
-def _sets(cluster: Cluster) -> Iterator[tuple[str, list[str]]]:
+def host_addresses(cluster: Cluster) -> list[str]:
+    """Returns the addresses of all hosts. A virtual one or an external load balancer also connects to the nodes."""
     hosts = _addresses(cluster.all_hosts)
-    # A virtual address or an external load balancer also connects to the nodes.
     others = (cluster.lb.vip.address if cluster.lb.vip else "", cluster.lb.external or "")
     hosts += [address for address in others if is_address(address)]
+    return list(dict.fromkeys(hosts))
+
+
+def _sets(cluster: Cluster) -> Iterator[tuple[str, list[str]]]:
     yield "masters", _addresses(cluster.hosts.masters)
     yield "nodes", _addresses(cluster.nodes)
     yield "balancers", _addresses(cluster.hosts.lb)
-    yield "hosts", list(dict.fromkeys(hosts))
+    yield "hosts", host_addresses(cluster)
     yield "operators", list(cluster.security.allow_from)
     yield "peers", []
     yield "own", []

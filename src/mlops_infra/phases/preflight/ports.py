@@ -29,6 +29,7 @@ __all__ = [
     "metrics_ports",
     "needed_ports",
     "node_connections",
+    "ports_without_login",
     "services",
     "tcp_targets",
     "udp_targets",
@@ -218,6 +219,12 @@ def metrics_ports(cluster: Cluster, role: str) -> Iterator[int]:
     yield from (port.number for port in _addon_ports(cluster, role) if port.use == "scraped")
     if cluster.security.expose_metrics and role != "lb":
         yield from (_PROXY_METRICS, *((_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER) if role == "master" else ()))
+
+
+def ports_without_login(cluster: Cluster) -> list[int]:
+    """The ports at which hosts serve metrics or their health to whoever can connect."""
+    of_addons = (port.number for port in _addon_ports(cluster, "master") if port.use == "scraped")
+    return sorted({_ETCD_METRICS, _PROXY_METRICS, _PROXY_HEALTH, *of_addons})
 
 
 def _scraped_ports(cluster: Cluster, role: str) -> Iterable[int]:
