@@ -69,13 +69,9 @@ nav:
           - how-to/troubleshooting.md
           - how-to/smoke.md
           - how-to/teamwork.md
-          - how-to/timeouts.md
-          - how-to/add-a-node.md
-          - how-to/second-load-balancer.md
-          - how-to/replace-a-master.md
+          - how-to/nodes.md
           - how-to/maintenance.md
           - how-to/drains.md
-          - how-to/interrupted.md
           - how-to/upgrade.md
           - how-to/upgrade-the-tool.md
           - how-to/backup.md

@@ -3,10 +3,14 @@
 from pathlib import Path
 
 PAGE = Path(__file__).parents[1] / "docs/how-to/access.md"
+WITHOUT_RIGHTS = ("revoked", "expired", "no login", "pod")
+"""The page says in a sentence that these may do nothing, so they have no column there."""
 
 
 def column(title):
     """The cells of a column, by action."""
+    if title in WITHOUT_RIGHTS:
+        return dict.fromkeys(column("viewer"), "no")
     paragraphs = PAGE.read_text().split("\n\n")
     (lines,) = (text.splitlines() for text in paragraphs if text.startswith("| Where | Action |"))
     head, *rows = ([cell.strip() for cell in line.split("|")] for line in lines if line.startswith("| "))

@@ -143,7 +143,7 @@ def _upgrade(
         done = _once_healthy(lambda: platform.json("upgrade", "apply", *to, "--yes", timeout=1800 * len(path)))
     finally:
         seen = {"api": report(api), "web": report(web)}
-    # pytest -rA shows it, for the table in docs/how-to/upgrade.md.
+    # pytest -rA shows it, for the figures in docs/how-to/upgrade.md.
     counts = {name: {k: v for k, v in found.items() if k != "slow"} for name, found in seen.items()}
     logging.getLogger(__name__).warning(json.dumps({"finished": done["finished"], **counts}))
     assert list(done["finished"]) == [*path]

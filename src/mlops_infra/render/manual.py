@@ -12,9 +12,14 @@ from mlops_infra.errors import UsageError
 from mlops_infra.render.packaged import packaged_path
 
 MERGED_PAGES = {
+    "how-to/add-a-node": "how-to/nodes",
     "how-to/from-laptop": "how-to/existing-projects",
     "how-to/from-slurm": "how-to/existing-projects",
+    "how-to/interrupted": "how-to/nodes",
     "how-to/older-projects": "how-to/existing-projects",
+    "how-to/replace-a-master": "how-to/nodes",
+    "how-to/second-load-balancer": "how-to/nodes",
+    "how-to/timeouts": "how-to/troubleshooting",
     "reference/queue": "how-to/queue",
 }
 """The names of former pages, each with the page that has its topic now."""

@@ -1,4 +1,4 @@
-"""Each interrupted command, crossed with a lost host: docs/how-to/interrupted.md leads to a whole platform."""
+"""Each interrupted command, crossed with a lost host: docs/how-to/nodes.md leads to a whole platform."""
 
 import pytest
 from world import TWO_BALANCERS, Killed
