@@ -111,7 +111,9 @@ class Cluster(Section):
     def _with_kubelet_defaults(self) -> Cluster:
         # Kubelets before 1.32 lack `singleProcessOOMKill`.
         has_setting = (parse_version(self.versions.kubernetes) or ()) >= (1, 32)
-        kubelet = self.kubelet.with_defaults(kills_single_processes=self.workbench.enabled and has_setting)
+        kubelet = self.kubelet.with_defaults(
+            kills_single_processes=self.workbench.enabled and has_setting, hides_images=self.hides_cached_images
+        )
         return self.model_copy(update={"kubelet": kubelet})
 
     @property
@@ -162,6 +164,12 @@ class Cluster(Section):
     def separates_teams(self) -> bool:
         """Whether there are teams whose pods are closed to others."""
         return self.enforces_policies and bool(self.teams)
+
+    @property
+    def hides_cached_images(self) -> bool:
+        """Whether nodes by default do not list their images, because some belong to one team."""
+        is_private = self.ml.registry and bool(self.teams) and "*" not in (self.ml.shared_images or ())
+        return is_private and not self.is_adopted
 
     @property
     def is_compact(self) -> bool:

@@ -64,7 +64,9 @@ ARRIVING: tuple[Arriving, ...] = (
     ),
     Arriving(
         "network.policies",
-        "users' pods accept connections only from their team, the platform and its `addons`, and on published ports",
+        "users' pods accept connections only from their team, the platform and its `addons`, and on published ports; "
+        "only pods of the platform and its `addons` read the hosts' metrics; "
+        "with teams, users get no new ExternalName Service, and no Ingress that could lead to another team",
         applies=lambda cluster: cluster.enforces_policies and bool(cluster.pod_nodes),
     ),
     Arriving(
@@ -88,6 +90,13 @@ ARRIVING: tuple[Arriving, ...] = (
         "only its team can pull or run a new image with the name TEAM/…",
         declined_by=["*"],
         applies=lambda cluster: cluster.ml.registry and bool(cluster.teams),
+    ),
+    Arriving(
+        "kubelet.config.nodeStatusMaxImages",
+        "the kubelets restart and no longer list their images, by whose digests one team could run those of another; "
+        "pods then do not prefer a node that has their image",
+        declined_by=50,
+        applies=lambda cluster: cluster.hides_cached_images,
     ),
     Arriving(
         "security.firewall",

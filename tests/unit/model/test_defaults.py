@@ -83,6 +83,20 @@ def test_a_default_of_the_kubelet_is_replaced_as_a_whole_or_removed():
     assert config["systemReserved"] == {"memory": "1Gi"}
 
 
+@pytest.mark.parametrize(
+    ("changes", "most"),
+    [
+        ({}, 0),
+        ({"teams": []}, None),
+        ({"ml": ML["ml"] | {"shared_images": ["*"]}}, None),
+        ({"kubelet": {"config": {"nodeStatusMaxImages": 50}}}, 50),
+    ],
+)
+def test_nodes_list_no_images_where_some_belong_to_one_team(changes, most):
+    cluster = load(EARLIER, **ML | {"teams": [{"name": "vision"}]} | changes).cluster
+    assert cluster.kubelet.config.get("nodeStatusMaxImages") == most
+
+
 def test_the_defaults_of_the_queue_cause_no_warning_without_it():
     assert not [one for one in load().warnings if "queue" in one.message]
     assert [one for one in load(ml={"idle_gpus": "2h"}).warnings if "queue" in one.message]

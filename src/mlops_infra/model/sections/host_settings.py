@@ -93,20 +93,22 @@ class Containerd(Section):
 
 class Kubelet(Section):
     config: Settings = Field(default_factory=dict)
-    """Fields of KubeletConfiguration, merged recursively into the generated ones. Four have a default, which a value
+    """Fields of KubeletConfiguration, merged recursively into the generated ones. Five have a default, which a value
     replaces as a whole and `null` removes: `systemReserved` (100m and 256Mi), `kubeReserved` (100m and 512Mi),
-    `evictionHard` (the kubelet's own, but 500Mi of memory) and, with the workbench and from Kubernetes 1.32 on,
-    `singleProcessOOMKill`."""
+    `evictionHard` (the kubelet's own, but 500Mi of memory), with the workbench and from Kubernetes 1.32 on
+    `singleProcessOOMKill`, and with teams' own images `nodeStatusMaxImages` (0)."""
     extra_args: dict[FlagName, Text] = Field(default_factory=dict)
     """Command-line flags of the kubelet for settings that its configuration file does not support."""
     protect_platform: bool = True
     """True: the platform's own pods get the priority class `system-cluster-critical`. A kubelet that is short of memory
     or disk space then evicts only other pods, and the scheduler preempts other pods if no node has room for them."""
 
-    def with_defaults(self, *, kills_single_processes: bool) -> Kubelet:
+    def with_defaults(self, *, kills_single_processes: bool, hides_images: bool) -> Kubelet:
         """Returns these settings with the defaults of `config`, and without those of them that are `null`."""
         # When a notebook's cell runs out of memory, only its kernel is killed then, and not the whole notebook.
         defaults = {**_KUBELET_DEFAULTS, "singleProcessOOMKill": kills_single_processes or None}
+        # A digest is as good as a login: containerd takes what it has cached for one, whichever registry names it.
+        defaults["nodeStatusMaxImages"] = 0 if hides_images else None
         merged = {**defaults, **self.config}
         config = {name: value for name, value in merged.items() if value is not None or name not in defaults}
         return self.model_copy(update={"config": config})
