@@ -122,7 +122,7 @@ class MirrorPlan:
         """The plan for a new platform whose cluster.yaml is not written yet."""
         kubernetes = releases().newest_platform
         versions = replace(Versions(), kubernetes=kubernetes, **tested_with(kubernetes))
-        return cls(versions).with_components("traefik", "victorialogs")
+        return cls(versions).with_components(*OPTIONAL_COMPONENTS, "policies", "traefik", "victorialogs")
 
     def with_components(self, *names: str) -> MirrorPlan:
         return MirrorPlan(self.versions, self.components | frozenset(names), self.codenames)

@@ -135,3 +135,9 @@ def test_the_substitute_for_grafana_is_labelled() -> None:
     source = Path(addon_images.__file__).parent / "stand_ins" / "grafana.go"
     assert "stand-in" in source.read_text().splitlines()[0]
     assert subprocess.run(["head", "-c", "3", str(source)], capture_output=True, check=True).stdout == b"// "
+
+
+def test_a_mirror_without_a_cluster_file_has_all_that_a_new_platform_needs() -> None:
+    hosts = {"masters": [{"name": "m1", "address": "10.0.1.1"}], "workers": [{"name": "w1", "address": "10.0.2.1"}]}
+    new = Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts})
+    assert MirrorPlan.of_defaults() == MirrorPlan.of(new)
