@@ -9,6 +9,7 @@ from sandbox import Sandbox
 
 from ml_cluster import cluster
 from mlops_infra.addons.ml.registry import policy_objects
+from mlops_infra.client.base.session import refusal_in
 
 pytestmark = [*needs_binaries, pytest.mark.long]
 
@@ -90,6 +91,12 @@ def test_only_its_team_runs_an_image(master, image):
 )
 def test_everybody_runs_common_shared_and_public_images(master, image):
     assert "created" in try_out(master, pod(containers=containers(image)))
+
+
+def test_mlops_shows_only_the_words_of_the_policy(master):
+    error = refusal_in(try_out(master, pod(containers=containers(THEIRS))))
+    assert error.brief == f"The image {THEIRS} {REFUSED}"
+    assert error.remedy.startswith(f"Name your own images {HOST}/speech/NAME:TAG, or ask")
 
 
 def test_the_beginning_of_an_id_is_refused(master):

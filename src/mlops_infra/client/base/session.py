@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import ssl
 import warnings
 from collections.abc import AsyncIterator, Coroutine
@@ -28,6 +29,7 @@ from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import Json
 
 UPGRADE = "Ask your administrator for the wheel from `mlops-infra access client`, then run: uv tool install WHEEL"
+_REFUSED_BY_POLICY = re.compile(r"ValidatingAdmissionPolicy 'mlops-infra-\S+' with binding \S+ denied request: (.+)")
 _Result = TypeVar("_Result")
 
 
@@ -112,6 +114,8 @@ class Session:
         message = content.get("message", "") if isinstance(content, dict) else content
         if answer.status_code >= 500 or answer.status_code == 429:
             raise self._unreachable(message)
+        if refusal := refusal_in(message):
+            raise refusal
         if answer.status_code == 401 or (" cannot " in message and answer.status_code == 403):
             cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
             raise ForbiddenError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
@@ -195,6 +199,14 @@ class Session:
             remedy += " To bypass your proxy, put the API's name or address into NO_PROXY; a range has no effect."
         remedy += " If it lasts, ask your administrator to run `mlops-infra doctor`."
         return UnreachableError(brief, details=details, remedy=remedy)
+
+
+def refusal_in(message: str) -> InfraError | None:
+    """Returns the words of the platform's own admission policy, if that is what the API's message reports."""
+    if not (found := _REFUSED_BY_POLICY.search(message)):
+        return None
+    reason, _, remedy = found[1].partition(". ")
+    return InfraError(reason[0].upper() + reason[1:], remedy=remedy)
 
 
 def _settings_in(config_map: Json) -> Settings:
