@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TextIO
@@ -52,6 +53,8 @@ class Style:
     """Colours text for a terminal, or returns it unchanged."""
 
     colour: bool = False
+    room: int | None = None
+    """The columns of the terminal. A file or a pipe takes lines of any length."""
 
     def _mark(self, code: str, text: str) -> str:
         return f"{control(f'{code}m')}{text}{control('0m')}" if self.colour and text else text
@@ -81,7 +84,9 @@ def is_terminal(stream: TextIO) -> bool:
 
 def style_for(stream: TextIO) -> Style:
     """Colours for a terminal, unless NO_COLOR is set (no-color.org)."""
-    return Style(colour=is_terminal(stream) and not os.environ.get("NO_COLOR"))
+    if not is_terminal(stream):
+        return Style()
+    return Style(colour=not os.environ.get("NO_COLOR"), room=shutil.get_terminal_size().columns)
 
 
 def control(sequence: str) -> str:

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import re
+import sys
+import textwrap
 from collections.abc import Sequence
 
 from mlops_infra.app.doctor.fix import Repairs
 from mlops_infra.app.doctor.history import Comparison
 from mlops_infra.doctor.check import Check, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
-from mlops_infra.ui.console import Style, count_of, joined, lines_of
+from mlops_infra.ui.console import Style, count_of, joined, lines_of, one_line
 
 __all__ = ["comparison_text", "diagnosis_text", "explanation_text", "repairs_text"]
 
 _SHOWN = 6
 """Consequences shown below a finding, unless -v is given."""
 _WIDE = 110
+_COMMAND = re.compile(r"mlops-infra .*?(?=, then |   #|$)")
+_NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
 def diagnosis_text(found: Diagnosis, style: Style, *, all_lines: bool = False) -> str:
@@ -57,16 +62,30 @@ def repairs_text(repairs: Repairs, style: Style) -> str:
 
 
 def _advice(advice: Sequence[Diagnosed], style: Style) -> list[str]:
-    """One line each; the remedy goes to the next line if it does not fit."""
+    """One line each; the remedy goes to the next line if it does not fit. A terminal gets breaks between words."""
     width = max(len(one.check) for one in advice)
+    indent = " " * (width + 4)
+    room = (style.room or sys.maxsize) - len(indent)
+    arrow = style.dim("→")
     lines = []
     for one in advice:
-        lines.append(f"  {style.note(one.check.ljust(width))}  {one.finding.brief}")
-        if remedy := one.finding.remedy:
-            fits = width + len(one.finding.brief) + len(remedy) + 7 <= _WIDE
-            arrow = f"{style.dim('→')} {remedy}"
-            lines[-1:] = [f"{lines[-1]}  {arrow}"] if fits else [lines[-1], f"  {' ' * width}  {arrow}"]
+        brief = one.finding.brief
+        remedy = one.finding.remedy
+        if remedy and len(f"{brief}  → {remedy}") <= min(room, _WIDE - len(indent)):
+            texts = [f"{brief}  {arrow} {remedy}"]
+        else:
+            texts = _wrapped(brief, room)
+            # A line break would make two commands of one.
+            whole = _COMMAND.sub(lambda command: command[0].replace(" ", _NO_BREAK), remedy)
+            for number, text in enumerate(_wrapped(whole, room - 2)):
+                texts.append(f"{' ' if number else arrow} {text.replace(_NO_BREAK, ' ')}")
+        lines.append(f"  {style.note(one.check.ljust(width))}  {texts[0]}")
+        lines += [indent + text for text in texts[1:]]
     return lines
+
+
+def _wrapped(text: str, room: int) -> list[str]:
+    return textwrap.wrap(one_line(text), max(room, 1), break_long_words=False, break_on_hyphens=False)
 
 
 def _closing(found: Diagnosis, style: Style) -> str:

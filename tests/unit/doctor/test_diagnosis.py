@@ -406,6 +406,14 @@ class TestShown:
         assert lines[at + 2].startswith(" " * 15 + "→ mlops-infra backup key export")
         assert max(map(len, lines)) <= 120
 
+    @pytest.mark.parametrize("room", [60, 80, 100])
+    def test_advice_for_a_terminal_breaks_between_words_and_not_in_commands(self, sick: Platform, room: int) -> None:
+        sick.local = Local(backups=(), lone_key="/x/key")
+        text = diagnosis_text(sick.diagnosis(), Style(room=room))
+        assert max(map(len, text.splitlines()[:-1])) <= room
+        assert text.split() == diagnosis_text(sick.diagnosis(), Style()).split()
+        assert "mlops-infra backup key export FILE" in text
+
     def test_evidence_contained_in_the_first_line_is_not_repeated(self, sick: Platform) -> None:
         full = "/dev/sdb 2000000 2000000 0 100% /var"
         sick.say("w1", p.MACHINE, "disk", "/dev/sda 1000000 1000000 0 100% /")

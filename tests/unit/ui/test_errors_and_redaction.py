@@ -26,6 +26,8 @@ def test_colours_need_a_terminal_and_no_no_color(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("TERM", "xterm")
     assert style_for(Terminal()).colour
     assert not style_for(io.StringIO()).colour
+    monkeypatch.setenv("COLUMNS", "100")
+    assert (style_for(Terminal()).room, style_for(io.StringIO()).room) == (100, None)
     monkeypatch.setenv("NO_COLOR", "1")
     assert not style_for(Terminal()).colour
 
