@@ -17,7 +17,7 @@ from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import minor_of, parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addon.capabilities import KeepsData
-from mlops_infra.phases.addon.registry import having
+from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.adopted import managed_components
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.kubeadm.drift import cluster_version
@@ -31,9 +31,6 @@ from mlops_infra.phases.running_versions import (
 )
 
 __all__ = ["as_running"]
-
-_UPGRADED_BY_UP = ("mlflow",)
-"""The components that get a newer version from `up` itself. It dumps MLflow's database first."""
 
 
 def as_running(
@@ -51,10 +48,11 @@ def as_running(
         context = replace(context, cluster=cluster)
         found += findings
     managed = managed_components(context.cluster)
+    upgraded = {*upgrade, *(name for addon in addons() for name in addon.upgraded_by_up)}
     # Kubernetes is the first: others follow it.
     for name, version in _versions(seen, runtimes or {}).items():
         wanted = getattr(context.cluster.versions, name)
-        if name in managed and name not in (*upgrade, *_UPGRADED_BY_UP) and is_older(version, wanted):
+        if name in managed and name not in upgraded and is_older(version, wanted):
             found.append(pending_upgrade(name, wanted, version))
             context = context.with_version(name, version)
         elif name in managed and is_older(wanted, version) and _stays_newer(context, name, version):

@@ -20,6 +20,7 @@ from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, publ
 from mlops_infra.addons.ml.stages import STORES, own_stores, stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, PHASE, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
+from mlops_infra.addons.ml.wide_rights import wide_rights
 from mlops_infra.app.capabilities.data import ManagesCopies
 from mlops_infra.app.capabilities.logins import GrantsLogins, LoginStore
 from mlops_infra.app.guards.capability import GuardsPlans
@@ -111,7 +112,9 @@ class MlServices(
         return *STORE_PROBES, *garage_nodes.probes(cluster), *own_stores(cluster), *catalogue_probes(cluster)
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
-        return refusals(cluster, api, request.rotate) if self.is_on(cluster) else ()
+        if not self.is_on(cluster):
+            return ()
+        return *refusals(cluster, api, request.rotate), *wide_rights(cluster)
 
     def upgrade_findings(self, site: SiteContext, parts: Mapping[str, tuple[str, str]]) -> Iterable[PreflightFinding]:
         return restart_warnings(site.cluster, parts)
@@ -185,6 +188,11 @@ class MlServices(
         admin = StoreAdmin(platform, "The ML stores stay empty", remedy, _API_SECONDS * platform.cluster.timeouts.scale)
         recover(admin, [claim.partition("/")[2] for claim in empty])
 
+    def restore_notes(self, platform: Platform) -> Iterable[str]:
+        from mlops_infra.addons.ml.restore import metadata_notes
+
+        return metadata_notes(platform)
+
     def drill(self, platform: Platform, style: Style) -> tuple[bool, str, Mapping[str, Any] | None]:
         from mlops_infra.addons.ml import drill, view
 
@@ -223,6 +231,7 @@ ADDON = MlServices(
         "mlflow": MLFLOW,
         "distribution": REGISTRY,
     },
+    upgraded_by_up=("mlflow",),  # `up` dumps its database first.
     logs={"cloudnative-pg": f"{OPERATOR.namespace}_*/*", **{name: f"{NAMESPACE}_{name}-*/*" for name in _PODS}},
     has_volumes=True,
 )

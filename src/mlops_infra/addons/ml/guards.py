@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator
 
 from mlops_infra.addons.ml.dump import DUMP_PODS
 from mlops_infra.addons.ml.garage_nodes import stranded_instances
-from mlops_infra.addons.ml.image_rules import awaits_catalogue
 from mlops_infra.addons.ml.salts import SALTS, Salts, maybe_restored
 from mlops_infra.addons.ml.shared import ROOT, STATE
 from mlops_infra.addons.ml.stages import own_stores
@@ -16,7 +15,6 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.access import team_record, team_record_probe
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common.text import some_of
 
 __all__ = ["refusals"]
 
@@ -38,7 +36,6 @@ def refusals(cluster: Cluster, api: Facts, rotate: Collection[str] = ()) -> Iter
         remedy = "remove `teams` from cluster.yaml, run `mlops-infra ml migrate`, and add them again"
         yield PreflightFinding("", "refuse", "SeaweedFS cannot keep teams apart", "a key can read all buckets", remedy)
     yield from _inheritances(cluster, api)
-    yield from _wide_rights(cluster)
     yield from stranded_instances(cluster, api)
     if ROOT in rotate and SEAWEEDFS in cluster.ml_stores:
         cause = "instances of SeaweedFS with different secrets cannot talk to each other"
@@ -46,35 +43,6 @@ def refusals(cluster: Cluster, api: Facts, rotate: Collection[str] = ()) -> Iter
     if ROOT in rotate and (dump := api.value(DUMP_PODS)) and not dump.get("status", {}).get("readyReplicas"):
         cause = "the pod `dump` is not ready, so the services would keep logins that no longer work"
         yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated now", cause, "mlops-infra ml status")
-
-
-def _wide_rights(cluster: Cluster) -> Iterator[PreflightFinding]:
-    """Says how to narrow what a platform from release 0.5 or earlier has kept."""
-    ml = cluster.ml
-    teams = set(cluster.team_names)
-    if ml.registry and awaits_catalogue(cluster):
-        brief = "the teams' images are not private yet, because the registry has not listed all that exist"
-        remedy = "run `mlops-infra up` again when it works, or name those that other teams need in `ml.shared_images`"
-        yield PreflightFinding("", "warn", brief, "", remedy)
-    elif ml.registry and ml.shared_images is None and (earlier := ml.running.earlier_images):
-        brief = f"every team can still pull all tags of {some_of(earlier)}, from before a team's images were private"
-        remedy = "name those that other teams need in `ml.shared_images`, or write `shared_images: []`"
-        yield PreflightFinding("", "warn", brief, "", remedy)
-    if ml.registry and len(teams & set(ml.image_writers)) > 1:
-        brief = f"{some_of(ml.image_writers)} can replace and delete common images, also those that another team runs"
-        remedy = "have them push to TEAM/NAME, and then write `ml.image_writers: []`"
-        yield PreflightFinding("", "warn", brief, "", remedy)
-    if not ml.has_object_store:
-        return
-    for bucket, writers in ml.bucket_writers.items():
-        if bucket in ml.buckets and len(teams & set(writers)) > 1:
-            brief = f"{some_of(writers)} can overwrite and delete each other's objects in the bucket {bucket}"
-            remedy = f"name only the teams that must: `ml.bucket_writers: {{{bucket}: []}}`"
-            yield PreflightFinding("", "warn", brief, "", remedy)
-    if len(teams) > 1 and not ml.team_reserve:
-        brief = "one team can fill the object store, and so stop the saves of the others"
-        remedy = "set `ml.team_reserve: 10`, if `mlops-infra ml status` shows that a tenth of the store is free"
-        yield PreflightFinding("", "warn", brief, "", remedy)
 
 
 def _inheritances(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:

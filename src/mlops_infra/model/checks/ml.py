@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_network
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.site_stores import check_site_stores
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import has_entrance
+from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.releases.addons import traits
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
@@ -24,9 +25,8 @@ BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.
 def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
     ml, teams = cluster.ml, cluster.user_namespaces
     for team in (name for name in ml.shares if name not in teams):
-        yield ConfigFinding(
-            ("ml", "shares", team), f"{team} has no queue", "add it to `teams` or `access.operator_namespaces`"
-        )
+        hint = _suggestion(team, teams) or "add it to `teams` or `access.operator_namespaces`"
+        yield ConfigFinding(("ml", "shares", team), f"{team} has no queue", hint)
     if ml.queue and not teams:
         yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `teams` or `access.operator_namespaces`")
     if ml.idle_gpus and seconds_of(ml.idle_gpus) < 60:
@@ -51,23 +51,39 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(("ml", "registry"), "`network.service_cidr` has no room for its address", "use a /24")
     if ml.has_stores:
         yield from _check_stores(cluster)
-    yield from _check_writers(cluster)
+    yield from _check_rights(cluster)
     yield from check_site_stores(cluster)
 
 
-def _check_writers(cluster: Cluster) -> Iterator[ConfigFinding]:
-    """These are warnings, because a running platform keeps the names of teams and buckets that have left its file."""
+def _check_rights(cluster: Cluster) -> Iterator[ConfigFinding]:
+    """Warns of unknown teams and buckets in the file. A running platform also keeps those that have left."""
     ml = cluster.ml
-    writers: dict[tuple[str, ...], tuple[str, ...]] = {("ml", "image_writers"): ml.image_writers}
-    for bucket, teams in ml.bucket_writers.items():
-        keys: tuple[str, ...] = ("ml", "bucket_writers", bucket)
-        writers[keys] = teams
-        if bucket not in ml.buckets:
-            yield ConfigFinding(keys, f"{bucket} is not in `ml.buckets`", "name only those buckets", warning=True)
-    for keys, teams in writers.items():
-        for team in teams:
-            if team not in cluster.team_names:
-                yield ConfigFinding(keys, f"{team} is not in `teams`", "name only teams as writers", warning=True)
+    if "image_writers" in ml.model_fields_set:
+        yield from _unknown_teams(cluster, ("ml", "image_writers"), ml.image_writers)
+    if "bucket_writers" in ml.model_fields_set:
+        for bucket, teams in ml.bucket_writers.items():
+            keys = ("ml", "bucket_writers", bucket)
+            if bucket not in ml.buckets:
+                hint = _suggestion(bucket, ml.buckets) or "name only those buckets"
+                yield ConfigFinding(keys, f"{bucket} is not in `ml.buckets`", hint, warning=True)
+            yield from _unknown_teams(cluster, keys, teams)
+    # Former teams can share images too, and only the running platform knows them.
+    for image in ml.shared_images or ():
+        owner = image.partition("/")[0]
+        if owner not in cluster.team_names and (hint := _suggestion(owner, cluster.team_names)):
+            yield ConfigFinding(("ml", "shared_images"), f"{owner} is not in `teams`", hint, warning=True)
+
+
+def _unknown_teams(cluster: Cluster, keys: tuple[str, ...], teams: Iterable[str]) -> Iterator[ConfigFinding]:
+    for team in teams:
+        if team not in cluster.team_names:
+            hint = _suggestion(team, cluster.team_names) or "name only teams as writers"
+            yield ConfigFinding(keys, f"{team} is not in `teams`", hint, warning=True)
+
+
+def _suggestion(name: str, known: Iterable[str]) -> str:
+    near = nearest(name, known)
+    return f"did you mean `{near}`?" if near else ""
 
 
 def outdated_store(cluster: Cluster) -> str:

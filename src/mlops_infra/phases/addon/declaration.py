@@ -41,12 +41,16 @@ class Addon(ABC):
     """By the name for `logs`: a pattern `namespace_pod*/container`."""
     is_adoptable: bool = False
     """It comes from upstream's manifest, so `up --adopt` may take over an existing installation."""
+    upgraded_by_up: tuple[str, ...] = ()
+    """Those of `workloads` that get a newer version from `up` itself. The others wait for `upgrade apply`."""
     is_pod_network: bool = False
     serves_workloads: bool = False
     """The user's own add-ons may need it, so they are applied after it."""
     has_volumes: bool = False
     unsaved_claims: tuple[str, ...] = ()
     """Its claims, as `NAMESPACE/NAME`, that are backed up only if cluster.yaml selects them."""
+    saved_claims: tuple[str, ...] = ()
+    """Its claims that are backed up like those of users. `up` makes both kinds anew when their node has left."""
     loss_option: str = "allow_data_loss"
     """The option of `up` that accepts the loss of its data."""
 
