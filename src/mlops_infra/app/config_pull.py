@@ -10,8 +10,8 @@ from pathlib import Path
 from mlops_infra.app.change import Person
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.difference import difference
-from mlops_infra.app.site.new_defaults import recorded_values
 from mlops_infra.app.site.record import CONFIG_FILES, Applied, ask_masters, digest_of
+from mlops_infra.app.site.recorded_values import recorded_values
 from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied

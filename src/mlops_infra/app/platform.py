@@ -18,10 +18,10 @@ from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, sc
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
 from mlops_infra.app.site.guards import format_findings, unknown_secrets
-from mlops_infra.app.site.new_defaults import recorded_values, trusts_masters
 from mlops_infra.app.site.notes import notes_of
 from mlops_infra.app.site.record import FORMAT_FILE, Record, record_of
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
+from mlops_infra.app.site.recorded_values import recorded_values, trusts_masters
 from mlops_infra.app.site.running_values import is_noted_for_file, note_values, noted_values
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth

@@ -1,4 +1,4 @@
-"""The one way to wait for something on the workstation."""
+"""Waits for a condition on the workstation."""
 
 from __future__ import annotations
 

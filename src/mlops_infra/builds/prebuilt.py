@@ -9,13 +9,13 @@ from typing import Any
 from mlops_infra.builds.prometheus import COMMANDS
 from mlops_infra.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.releases.addons import supported_addons
-from mlops_infra.model.releases.data import minor_of, releases
+from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.releases.upgrade_path import is_older
 
 __all__ = ["CONDA_GARAGE", "buildable", "from_debian", "prebuilt"]
 
 CONDA_GARAGE = "2.2.0"
-_SUPPORTED = supported_addons(releases().newest_platform)
+_SUPPORTED = supported_addons()
 
 
 def from_debian(versions: Any) -> dict[str, str]:

@@ -20,14 +20,13 @@ def show(ctx: typer.Context) -> None:
 
     Examples:  mlops-infra config show  |  mlops-infra --lab config show  |  mlops-infra config show --json
     """
-    from mlops_infra.app.site.context import open_site
     from mlops_infra.app.site.effective_config import effective, effective_yaml
-    from mlops_infra.app.site.new_defaults import asked_if_unknown
+    from mlops_infra.app.site.recorded_values import open_running_site
     from mlops_infra.ui.config import show_json, show_text, show_warnings
 
     options = options_of(ctx)
     if options.json:
-        show_json(effective(asked_if_unknown(open_site(options.config, options.lab)).cluster))
+        show_json(effective(open_running_site(options.config, lab=options.lab).cluster))
         return
     text, site = effective_yaml(options.config, options.lab)
     show_warnings(site.warnings)

@@ -107,12 +107,11 @@ def show(
 @contextmanager
 def connected(options: Options) -> Iterator[tuple[Output, SiteContext, SshTransport]]:
     """For commands that use the hosts without a plan."""
-    from mlops_infra.app.site.context import open_site
-    from mlops_infra.app.site.new_defaults import asked_if_unknown
+    from mlops_infra.app.site.recorded_values import open_running_site
     from mlops_infra.app.site.ssh_targets import transport_of
 
     out = output_of(options)
-    context = asked_if_unknown(open_site(options.config, options.lab), out.ask_secret)
+    context = open_running_site(options.config, out.ask_secret, lab=options.lab)
     with closing(transport_of(context, out.ask_secret)) as transport:
         yield out, context, transport
 

@@ -26,8 +26,7 @@ def smoke(
     Creates a namespace with a small pod on every node that runs applications, and always removes it. Exit 2: a test
     failed; each failure comes with its likely cause and the next command.
     """
-    from mlops_infra.app.site.context import open_site
-    from mlops_infra.app.site.new_defaults import asked_if_unknown
+    from mlops_infra.app.site.recorded_values import open_running_site
     from mlops_infra.app.smoke.run import smoke_test
     from mlops_infra.ui.smoke import smoke_shape, smoke_text
 
@@ -37,7 +36,7 @@ def smoke(
             "--ml and --full are separate tests", remedy="mlops-infra smoke --full; mlops-infra smoke --ml"
         )
     terminal = flow.terminal_of(options, {})
-    site = asked_if_unknown(open_site(options.config, options.lab), terminal.ask_secret)
+    site = open_running_site(options.config, terminal.ask_secret, lab=options.lab)
     if ml:
         from mlops_infra.cli.smoke_ml import smoke_test_of_ml
 

@@ -31,7 +31,6 @@ from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS, MirrorPlan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
 from mlops_infra.model.releases.addons import supported_addons
-from mlops_infra.model.releases.data import releases
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.host.phase import MODULES
@@ -158,7 +157,7 @@ def upgraded_to(overlay: Path) -> dict[str, str]:
     if not overlay.exists():
         return {}
     named = (YAML(typ="safe", pure=True).load(overlay) or {}).get("versions", {})
-    supported = supported_addons(releases().newest_platform).items()
+    supported = supported_addons().items()
     return {name: version for name, version in named.items() if name == "kubernetes" or (name, version) in supported}
 
 

@@ -68,13 +68,10 @@ def register_text(register: Register, style: Style) -> str:
 def _doubt(one: Grant, teams: Sequence[str]) -> str:
     if one.team and one.team not in teams:
         return f"the team {one.team} has left cluster.yaml, so `up` suspends the grant of {one.name}. To end it"
-    taken = [name for name in one.namespaces if name in teams and not one.team]
-    return (
-        f"{one.name} can {_verb_of(one)} {', '.join(taken)} by a grant from before the team, until the next `up`. "
-        "To end it"
-        if taken
-        else ""
-    )
+    taken = ", ".join(name for name in one.namespaces if name in teams)
+    if one.team or not taken:
+        return ""
+    return f"{one.name} can {_verb_of(one)} {taken} by a grant from before the team, until the next `up`. To end it"
 
 
 def _verb_of(one: Grant) -> str:

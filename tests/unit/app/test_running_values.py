@@ -7,6 +7,7 @@ import pytest
 import test_team
 from test_team import ADMIN, MASTERS
 
+from mlops_infra.addons.ml.wide_rights import wide_rights
 from mlops_infra.app.config_pull import pull_config
 from mlops_infra.app.inputs.phase_inputs import values_copy
 from mlops_infra.app.platform import Request, open_platform
@@ -15,6 +16,7 @@ from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.effective_config import effective_yaml
 from mlops_infra.app.site.for_mirror import load_for_lab, load_for_mirror
 from mlops_infra.app.site.running_values import earlier_values, note_values
+from mlops_infra.app.user_files.before_apply import refuse_new_values
 from mlops_infra.core import ReadText, Unreadable
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import ENCRYPTION_FILE
@@ -93,12 +95,30 @@ def test_an_earlier_platform_stays_as_it_runs_on_every_workstation(world):
 
 def test_config_show_the_mirror_and_the_lab_ask_the_masters_once(world, monkeypatch):
     built_by_release_0_5(world)
-    monkeypatch.setattr("mlops_infra.app.site.new_defaults.transport_of", lambda *_: world.over_ssh())
+    monkeypatch.setattr("mlops_infra.app.site.recorded_values.transport_of", lambda *_: world.over_ssh())
     assert "controller: nginx" in effective_yaml(trusting(world.desk("bob", CONFIG)).config)[0]
     cy = trusting(world.desk("cy", CONFIG))
     assert main_values(load_for_mirror(cy.config)) == OLD
-    monkeypatch.setattr("mlops_infra.app.site.new_defaults.transport_of", None)
+    monkeypatch.setattr("mlops_infra.app.site.recorded_values.transport_of", None)
     assert main_values(load_for_lab(cy.config)) == OLD
+
+
+def test_an_applied_value_is_judged_by_the_running_kubernetes(world):
+    text = CONFIG + "kubelet: {config: {singleProcessOOMKill: true}}\n"
+    context = open_site(world.desk("ada", text).config, running=earlier_values(text))
+    refuse_new_values(context, lambda: SimpleNamespace(config=text))
+    with pytest.raises(InfraError) as caught:
+        refuse_new_values(context, lambda: SimpleNamespace(config=CONFIG))
+    assert "Kubernetes 1.31 has no field" in str(caught.value.problems)
+
+
+def test_kept_rights_of_teams_get_warnings_until_the_file_names_them(world):
+    text = CONFIG + REGISTRY + "teams: [{name: vision}, {name: speech}]\n"
+    running = earlier_values(text)
+    assert len(list(wide_rights(open_site(world.desk("ada", text).config, running=running).cluster))) == 3
+    named = text.replace("registry: true", "registry: true, image_writers: [vision, speech], team_reserve: 0")
+    (finding,) = wide_rights(open_site(world.desk("bob", named).config, running=running).cluster)
+    assert "ml.bucket_writers" in finding.remedy
 
 
 def test_a_new_lab_forgets_the_one_before_it(world):

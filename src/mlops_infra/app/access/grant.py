@@ -98,7 +98,9 @@ def _roles(grant: Grant) -> tuple[str, str]:
         return team_role(grant.team), team_role(grant.team, grant.role)
     if grant.role == "operator":
         return VIEWER, OPERATOR
-    return AUDITOR if grant.role == "auditor" else VIEWER, READER
+    if grant.role == "auditor":
+        return AUDITOR, READER
+    return VIEWER, READER
 
 
 def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: Path | None = None) -> Granted:

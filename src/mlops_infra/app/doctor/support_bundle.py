@@ -24,9 +24,9 @@ from mlops_infra.app.change import Person
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.hosts import chosen
 from mlops_infra.app.platform import Request, open_platform
-from mlops_infra.app.site.context import SiteContext, open_site
-from mlops_infra.app.site.new_defaults import asked_if_unknown
+from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import Record, ask_masters
+from mlops_infra.app.site.recorded_values import open_running_site
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
 from mlops_infra.core import Secret
@@ -114,7 +114,7 @@ def create_bundle(
 
     `out_file`: the archive; None for a new file in the working directory.
     """
-    context = asked_if_unknown(open_site(request.config, request.lab), person.ask_secret)
+    context = open_running_site(request.config, person.ask_secret, lab=request.lab)
     hosts = chosen(context, request.limit)
     path = out_file or default_path(context.cluster, datetime.now(UTC))
     person.note(f"collecting from {len(hosts)} hosts, for at most {bounds.seconds:.0f} s")

@@ -211,15 +211,15 @@ def _network_lines(a: Answers) -> list[str]:
     hosts = [ip for h in (*a.lb, *a.masters, *a.workers) if (ip := address_of(h.internal_address or h.address))]
     pods = _free([defaults.pod_cidr, "10.200.0.0/16", "172.20.0.0/16"], hosts)
     services = _free([defaults.service_cidr, "10.201.0.0/16", "172.21.0.0/16"], hosts)
-    lines = [
-        "  # backend: vxlan                  # where the network drops foreign addresses, as in clouds",
-        "  # node_cidr: NETWORK              # the network of the hosts; their addresses are checked against it",
+    examples = [
+        "backend: vxlan                  # where the network drops foreign addresses, as in clouds",
+        "node_cidr: NETWORK              # the network of the hosts; their addresses are checked against it",
     ]
+    ranges = [f"pod_cidr: {pods}", f"service_cidr: {services}"]
     if (pods, services) == (defaults.pod_cidr, defaults.service_cidr):
-        lines += [f"  # pod_cidr: {pods}", f"  # service_cidr: {services}"]
-        return ["# network:", *(line.replace("  # ", "#   ", 1) for line in lines)]
+        return ["# network:", *(f"#   {line}" for line in examples + ranges)]
     why = "  # The default networks do not fit the addresses of the hosts, so others are used."
-    return ["network:", *lines, why, f"  pod_cidr: {pods}", f"  service_cidr: {services}"]
+    return ["network:", *(f"  # {line}" for line in examples), why, *(f"  {line}" for line in ranges)]
 
 
 def _pool(a: Answers) -> list[str]:

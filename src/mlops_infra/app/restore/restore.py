@@ -40,11 +40,11 @@ from mlops_infra.app.restore.restore_preflight import (
 )
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.guards import format_findings
-from mlops_infra.app.site.new_defaults import arriving_findings
+from mlops_infra.app.site.new_defaults import arriving_defaults
 from mlops_infra.app.site.record import FORMAT_FILE, format_in
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.app.wait import attempts
-from mlops_infra.core import Emit, Facts, Phase
+from mlops_infra.core import Emit, Phase
 from mlops_infra.engine.connect import Master as Asked
 from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.engine.result import RunResult
@@ -181,8 +181,7 @@ def _restored_values(context: SiteContext, bundled: Values) -> Values:
 def _new_defaults(context: SiteContext, keys: bytes) -> tuple[str, ...]:
     """`keys` are those of etcd in the bundle."""
     has_policy = f"/registry/validatingadmissionpolicies/{POLICY.name}".encode() in keys.split()
-    api = Facts({POLICY: {}} if has_policy else {})
-    return tuple(finding.brief for finding in arriving_findings(context, api))
+    return tuple(arriving_defaults(context, confines_pods=has_policy))
 
 
 def _has_saved_volumes(context: SiteContext) -> bool:

@@ -6,8 +6,8 @@ import io
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.app.site.context import SiteContext, open_site
-from mlops_infra.app.site.new_defaults import asked_if_unknown
+from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.recorded_values import open_running_site
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.defaults import ARRIVING, KEPT
 from mlops_infra.model.omitted import filled, is_omitted, value_of
@@ -23,9 +23,8 @@ __all__ = ["effective", "effective_yaml", "schema_text", "valid_shape"]
 def effective(cluster: Cluster) -> dict[str, Any]:
     """The cluster as plain values with the structure of cluster.yaml. Unset keys are omitted, secrets are masked."""
     # These would get their defaults if they were omitted.
-    keys = [kept.key for kept in KEPT if kept.applies(cluster)] + [
-        one.key for one in ARRIVING if one.declined_by is None
-    ]
+    keys = [kept.key for kept in KEPT if kept.applies(cluster)]
+    keys += [one.key for one in ARRIVING if one.declined_by is None]
     shown = filled(_plain(cluster), {key: None for key in keys if value_of(cluster, key) is None})
     shown["control_plane_endpoint"] = cluster.endpoint_name
     return {name: shown[name] for name in Cluster.model_fields if name in shown}
@@ -39,7 +38,7 @@ def effective_yaml(config: Path, lab: bool = False) -> tuple[str, SiteContext]: 
     from ruamel.yaml import YAML  # not needed by `validate`
     from ruamel.yaml.comments import CommentedMap
 
-    site = asked_if_unknown(open_site(config, lab))
+    site = open_running_site(config, lab=lab)
     yaml = YAML(typ="rt")
     yaml.width = 4096
     yaml.indent(mapping=2, sequence=4, offset=2)
@@ -56,7 +55,7 @@ def effective_yaml(config: Path, lab: bool = False) -> tuple[str, SiteContext]: 
         shown.yaml_add_eol_comment(
             "`firewall` is omitted: it closes pods and the platform's ports, but no node ports", "security"
         )
-    if site.cluster.network.policies is None and site.cluster.network.is_ours and not site.cluster.is_adopted:
+    if site.cluster.network.policies is None and site.cluster.enforces_policies:
         shown.yaml_add_eol_comment("`policies` is omitted: they are enforced, unless `plan` says otherwise", "network")
     yaml.dump(shown, out)
     return out.getvalue(), site

@@ -5,9 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.new_defaults import asked_if_unknown
 from mlops_infra.app.site.pinned_manifests import check_pinned
+from mlops_infra.app.site.recorded_values import open_running_site
 from mlops_infra.app.site.running_values import known_values, note_values
 from mlops_infra.errors import ConfigError
 from mlops_infra.lab import state
@@ -45,7 +44,7 @@ def _load(config: Path, running: Values) -> Cluster:
 def _of_site(config: Path) -> dict[str, object]:
     # A mirror needs less of the file than a platform does, and `_load` reports the errors that matter to it.
     with suppress(ConfigProblems):
-        return dict(asked_if_unknown(open_site(config)).running)
+        return dict(open_running_site(config).running)
     return dict(known_values(Site(config.absolute())) or {})
 
 

@@ -9,8 +9,9 @@ from mlops_infra.app.scope import Request
 from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import NEW_KEY, RECORDED, Generated, secret_sources
-from mlops_infra.app.site.new_defaults import arriving_findings, recorded_values, unknown_values
+from mlops_infra.app.site.new_defaults import arriving_defaults
 from mlops_infra.app.site.record import Record
+from mlops_infra.app.site.recorded_values import recorded_values, unknown_values
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.core import API, Phase, Plan
 from mlops_infra.engine.manifest import read_manifest
@@ -21,6 +22,7 @@ from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.running_versions import CONTAINERD, WORKLOADS, installed_containerd, running_versions
+from mlops_infra.phases.user_pods import POLICY
 from mlops_infra.resources import ApiObjects, Packages, parts_of
 from mlops_infra.resources.api_objects import probe_of
 
@@ -66,7 +68,8 @@ def value_findings(
     ):
         yield unknown_values(record)
     elif record.members or record.config:
-        yield from arriving_findings(context, seen.api)
+        for line in arriving_defaults(context, confines_pods=seen.api.value(POLICY) is not None):
+            yield PreflightFinding("", "note", line)
 
 
 def unknown_secrets(record: Record, generated: Generated, seen: Observation) -> PreflightFinding | None:

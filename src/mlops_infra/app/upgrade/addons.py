@@ -8,7 +8,6 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.model.checks.addon_versions import enabled_addons
 from mlops_infra.model.edit import set_value
 from mlops_infra.model.releases.addons import is_pinned, supported_addons
-from mlops_infra.model.releases.data import releases
 
 __all__ = ["unsupported_parts", "write_addon_versions"]
 
@@ -36,7 +35,7 @@ def unsupported_parts(context: SiteContext, running: Mapping[str, str], chosen: 
 def write_addon_versions(context: SiteContext, parts: Parts, note: Callable[[str], None]) -> None:
     """Names the new versions in cluster.yaml, so that the same command continues an interrupted upgrade."""
     file = context.site.overlay if context.site.lab else context.site.config
-    supported = supported_addons(releases().newest_platform)
+    supported = supported_addons()
     for name, (_, version) in parts.items():
         if name in supported and getattr(context.declared, name) != version:
             set_value(file, ("versions", name), version)

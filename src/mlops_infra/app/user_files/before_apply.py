@@ -59,7 +59,8 @@ def refuse_new_values(context: SiteContext, record: Callable[[], Record]) -> Non
     if not harmful:
         return
     with suppress(ConfigError):
-        before = load_text(record().config, context.loaded.path, extra_check=check_pinned, strict=False)
+        text = record().config
+        before = load_text(text, context.loaded.path, extra_check=check_pinned, strict=False, running=context.running)
         applied = {(one.path, one.message) for one in before.harmful}
     _refuse(context, (one for one in harmful if (one.path, one.message) not in applied))
 

@@ -79,14 +79,17 @@ def fitting_defaults(kubernetes: str) -> dict[str, str]:
     }
 
 
-def supported_addons(kubernetes: str) -> dict[str, str]:
-    """The versions that `upgrade apply addons` installs: the defaults that have moved, and do not follow Kubernetes."""
+def supported_addons(kubernetes: str = "") -> dict[str, str]:
+    """The versions that `upgrade apply addons` installs: the defaults that have moved, and do not follow Kubernetes.
+
+    Without `kubernetes` they are those for its default version.
+    """
     earlier = releases().earlier_defaults
     _, *later_releases = releases().together.values()
     following = {name for versions in later_releases for name in versions}
     return {
         name: version
-        for name, version in fitting_defaults(kubernetes).items()
+        for name, version in fitting_defaults(kubernetes or releases().newest_platform).items()
         if version != earlier.get(name, version) and name not in following
     }
 
