@@ -13,7 +13,7 @@ from statistics import median
 from own_lab import Lab, bench_lab
 from results import publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from addon_site import CHARTS, three_hosts
 from failure_site import configure
 

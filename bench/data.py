@@ -14,7 +14,7 @@ from statistics import median
 
 from results import publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from ml_site import HOSTS, ml_platform
 from workbench_site import Member
 

@@ -13,7 +13,7 @@ from own_lab import MASTERS, Lab, without_addons
 
 from mlops_infra.lab.poll import READABLE
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from platform_lab import WEBSITE, website
 
 __all__ = ["KUBECTL", "Load", "deploy_website", "only_ingress"]

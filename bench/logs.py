@@ -22,7 +22,7 @@ from results import publish
 
 from mlops_infra.addons.logging.elk import INDEX
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from log_store import arrive_once, http, store_pod, talk
 from platform_lab import PlatformLab
 

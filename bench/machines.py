@@ -21,7 +21,7 @@ from results import Part, measured, publish
 
 from mlops_infra.doctor.check import list_containers
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from platform_lab import PlatformLab, wait_for
 from updates import updates_for
 

@@ -16,7 +16,7 @@ from statistics import median
 
 from results import Part, measured, publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from earlier_release import earlier_release
 from failure_site import configure
 from ml_site import User, ml_platform, primary, program_on_path, up, wait_until_healthy

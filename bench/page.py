@@ -16,7 +16,7 @@ from statistics import median
 from results import publish
 from workbench import seconds
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from ml_platforms import ONE_NODE
 from ml_site import ml_platform
 from page_checks import RemoteTab, browser_tab, served_page

@@ -16,7 +16,7 @@ from common import at_rest
 from results import publish
 from workbench import SERVER, seconds
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from failure_site import configure
 from ml_platforms import ONE_NODE
 from ml_site import ml_platform, up

@@ -17,7 +17,7 @@ from pathlib import Path
 from common import at_rest
 from results import publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from ml_platforms import ONE_NODE
 from ml_site import ml_platform
 from workbench_site import Member

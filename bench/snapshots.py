@@ -17,7 +17,7 @@ from statistics import median
 
 from results import Part, measured, publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from ml_site import ml_platform, running_lab
 from workbench_site import Member
 

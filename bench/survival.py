@@ -21,7 +21,7 @@ from results import publish
 from mlops_infra.kube.pod import Pod
 from mlops_infra.lab.poll import READABLE
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from failure_site import DOMAIN, LB, database, merge
 from platform_lab import WEBSITE, PlatformLab, wait_for
 from webhook import ADDRESS, PORT, Webhook

@@ -18,7 +18,7 @@ from load import KUBECTL, Load, deploy_website, only_ingress
 from own_lab import LB, MASTERS, NODES, Lab, bench_lab
 from results import publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from platform_lab import STOPS, UPGRADES
 
 FIRST = UPGRADES[0]

@@ -29,7 +29,7 @@ from mlops_infra.addons.monitoring.alert_rules import shipped_rules, with_delay
 from mlops_infra.lab.cgroup import discover
 from mlops_infra.phases.context import TEXTFILES
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from webhook import ADDRESS, PORT, Webhook
 
 WHOLE, MORE = 4.0, 1.0

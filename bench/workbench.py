@@ -19,7 +19,7 @@ from statistics import median
 
 from results import Part, measured, publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from earlier_release import earlier_release
 from ml_site import DOMAIN, ml_platform, program_on_path
 from platform_lab import wait_for

@@ -21,7 +21,7 @@ from common import at_rest
 from results import Part, publish
 from snapshots import IMAGE, RCLONE, REMOTE
 
-sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from ml_site import ml_platform, running_lab
 from platform_lab import wait_for
 from workbench_site import Member
