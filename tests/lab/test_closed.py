@@ -14,6 +14,11 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from closed_detours import (
+    assert_monitoring_reads_the_hosts,
+    assert_no_ingress_leads_to_vision,
+    assert_nodes_name_no_images,
+)
 from earlier_release import Earlier, earlier_release
 from failure_site import configure
 from ml_site import BRIDGE, DOMAIN, User, ml_platform, up, wait_until_healthy
@@ -29,7 +34,12 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(5400),
     pytest.mark.covers(
-        "model/defaults.py", "phases/access.py", "phases/host/firewall*.py", "templates/firewall", "SECURITY.md"
+        "addons/policies",
+        "model/defaults.py",
+        "phases/access.py",
+        "phases/host/firewall*.py",
+        "templates/firewall",
+        "SECURITY.md",
     ),
 ]
 
@@ -306,18 +316,16 @@ def assert_ports_are_as_documented(lab, other_pod):
     for column, said in answers.items():
         expected = {(address, port): documented[port][column] for address, port, _ in targets}
         assert dict(zip(expected, said, strict=True)) == expected, column
+    assert_monitoring_reads_the_hosts(lab)
 
 
-def test_up_disturbs_neither_the_training_nor_the_callers(lab, work, request):
+def test_up_disturbs_neither_the_training_nor_the_callers(lab, work):
     pod = pod_of(lab, "vision", f"mlops/id={work.training}")["metadata"]["uid"]
     lab("lab", "up", "--yes", timeout=3000)  # The mirror gets today's images.
     with work.member.traffic("shop", "shop-vision") as answers:
         up(lab)
     assert pod_of(lab, "vision", f"mlops/id={work.training}")["metadata"]["uid"] == pod
     assert work.member.listed(work.training)["state"] == "running"
-    if isinstance(work.member.lab, Earlier):
-        reason = "`up` replaces the ingress controller's pods, which can close a connection just as it is used again"
-        request.applymarker(pytest.mark.xfail(reason=reason, strict=False))
     assert list(answers) == ["200 private"], answers
 
 
@@ -328,6 +336,12 @@ def test_who_reads_the_work_of_a_team(lab, work, other_pod):
 
 def test_who_reaches_the_ports_of_the_hosts(lab, other_pod):
     assert_ports_are_as_documented(lab, other_pod)
+
+
+def test_neither_an_ingress_nor_a_node_leads_to_another_team(lab, work):
+    other = work.grants["an operator of another team"]
+    assert_no_ingress_leads_to_vision(other)
+    assert_nodes_name_no_images(lab, other)
 
 
 def test_another_team_calls_an_endpoint_with_its_key(lab, work, other_pod):
