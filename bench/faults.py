@@ -14,6 +14,9 @@ from typing import Any
 
 from common import machine
 
+sys.path.append(str(Path(__file__).parents[1] / "tests"))
+from maintenance.check_pages import address_of
+
 _PAGE = Path(__file__).parents[1] / "docs/reference/faults.md"
 _HEAD = """\
 # Diagnosis of real faults
@@ -73,7 +76,7 @@ def _table(rows: list[Mapping[str, Any]]) -> str:
 
 def _finding(check: str, host: str, brief: str) -> str:
     words = (f"{host}: " if host else "") + brief.replace("|", "\\|")
-    return f"[{check}](checks/{check}.md) {words}"
+    return f"[{check}](checks/{address_of(check)}) {words}"
 
 
 if __name__ == "__main__":

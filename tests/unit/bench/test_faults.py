@@ -21,7 +21,8 @@ def line(*faults: str, correct: bool = True, healthy_after: float | None = 7.2, 
 
 def test_a_row_has_the_finding_with_its_page_and_the_repair() -> None:
     assert (
-        "| containerd stopped | [cri.up](checks/cri.up.md) worker-1: containerd is stopped | yes | command | 4, 0 |"
+        "| containerd stopped | [cri.up](checks/cri-checks.md#criup) worker-1: containerd is stopped "
+        "| yes | command | 4, 0 |"
     ) in page([line("containerd stopped")], "a machine")
 
 
