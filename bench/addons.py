@@ -1,6 +1,8 @@
 """`up` without changes, with five Helm charts and without any.
 
 python bench/addons.py        exit 1: the charts add more than 0.5 s
+
+The charts are those of tests/lab/charts, rendered before. Large ones cost more, because all their objects are read.
 """
 
 from __future__ import annotations

@@ -7,6 +7,8 @@ units, files and kernel settings of the phases. The controller is a separate pro
 phases of 200 workers, connects, observes the hosts and plans. Both sides share the CPUs of this machine, so the CPU
 time of the hosts is shown as well. The lower limit is OpenSSH's client, which only logs in to the same sshd and runs
 `true`.
+
+Preflight is off, because all hosts have one machine-id. The first figure and the floor use a tuned sshd, without PAM.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ python bench/machines.py        exit 1: a request failed, or a bound was missed
 
 Seven hosts: two load balancers with a shared address, three masters, two workers. A single load balancer cannot reboot
 unnoticed. By hand means drain, update, reboot and the wait until the host is healthy, under the same load.
+
+The two ways cannot run in turns, and the machine's speed varies, so the figures do not show that either is faster.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """TCP throughput and CPU time from pod to pod with each `network.backend`, beside host to host.
 
 python bench/network.py        exit 1: a backend without the tunnel has less than 0.9 times the throughput of the hosts
+
+The lab's cables have no speed limit, so the cores are the limit. The shares vary by about 0.06 between runs.
 """
 
 from __future__ import annotations

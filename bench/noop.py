@@ -5,6 +5,9 @@ python bench/noop.py [ROUNDS [ROUNDS_OF_THE_SLOW]]
 `mlops-infra --lab up --yes` checks everything: host preparation, load balancer, control plane, kubeadm's files, the
 API. `hosts apply` checks only the host preparation, like Ansible (pipelining, forks 20, no host key checking) and
 pyinfra with the same items (bench/rivals). Both run in the lab's network, from a separate virtual environment.
+
+Two conditions favour mlops-infra: the lab's network has no latency, and the Python processes that Ansible starts on
+the hosts share the workstation's cores.
 """
 
 from __future__ import annotations

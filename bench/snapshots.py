@@ -1,6 +1,8 @@
 """Saving and restoring a run's files beside rclone to the same store, and what a large tree adds to a run's start.
 
 python bench/snapshots.py        exit 1: a bound is missed
+
+A restore is that of an evicted run. The large tree is in each node's cache, from where the pod checks and copies it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Each host of the reference platform loses its power in turn, under a steady load.
 
 python bench/survival.py        exit 1: an alert was missing or late, data was lost, or an address stayed away for 60 s
+
+`HostDown` waits 18 s instead of 3 min. Grafana is a stand-in that uses almost no memory.
 """
 
 from __future__ import annotations

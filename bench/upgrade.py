@@ -6,6 +6,8 @@ python bench/upgrade.py all         and then to the newest release
 By hand means the commands of kubeadm's upgrade guide, one node after the other, without a pause between them. Packages
 and images of the first release are on the hosts before each clock starts. During `upgrade apply` 20 new connections a
 second reach the API and a website behind an Ingress through HAProxy. Exit 1: one failed, or the bound was missed.
+
+The time includes the final `up`, but not the backup and the smoke test.
 """
 
 from __future__ import annotations

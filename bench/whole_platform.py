@@ -5,6 +5,8 @@ python bench/whole_platform.py [--rounds N]
 Measured are the installation on bare hosts until `smoke --full` passes, with the duration of each step; the memory of
 each host; `up` without changes, with and without add-ons; and the time from a fault to its alert at a webhook, with the
 short delays of the lab tests.
+
+Memory is without the page cache. The rules wait a twentieth of their shipped time, and Prometheus scrapes every 10 s.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """The command `mlops`: the time to a program's first line, 200 runs at once, and what the gateway adds to a request.
 
 python bench/workbench.py        exit 1: a bound is missed
+
+`mlops run` and the way with an image both run a program that only prints a line. The image has its other layers.
 """
 
 from __future__ import annotations

@@ -109,7 +109,6 @@ nav:
           - explanation/failures.md
           - explanation/phases.md
           - explanation/addresses-and-ingress.md
-          - explanation/ml-database.md
           - explanation/doctor.md
           - explanation/performance.md
   - For contributors:
@@ -119,7 +118,6 @@ nav:
       - explanation/architecture.md
       - explanation/engine.md
       - explanation/resources.md
-      - explanation/transport.md
       - reference/python.md
       - reference/public-sites.md
       - decisions/README.md

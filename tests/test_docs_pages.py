@@ -112,11 +112,13 @@ def test_examples_run_in_one_shell(tmp_path: Path) -> None:
     assert printed == ["out\nerr\n", "", "3 1 2\n", "no-newline"]
 
 
-def test_the_examples_of_the_readme_are_those_of_the_tutorial() -> None:
+def test_the_output_in_the_readme_is_that_of_the_tutorial() -> None:
     """The lab runs the tutorial; what the README prints is a part of it."""
-    known = {line for e in examples_of(ROOT / "docs/tutorials/first-platform.md") for line in e.output.splitlines()}
-    shown = {line for e in examples_of(ROOT / "README.md") for line in e.output.splitlines()}
-    assert shown <= known
+    tutorial = (ROOT / "docs/tutorials/train-and-serve.md").read_text()
+    block = re.findall(r"```text\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
+    printed = [line for line in block.splitlines() if not line.startswith(("$", " "))]
+    assert printed
+    assert [line for line in printed if line not in tutorial] == []
 
 
 def yaml_of(page: str) -> list[str]:
@@ -132,15 +134,11 @@ def new_file(folder: Path) -> Path:
     return folder / "cluster.yaml"
 
 
-def test_the_cluster_of_the_readme_is_an_excerpt_of_a_new_file(tmp_path: Path) -> None:
-    written = iter(line.partition("#")[0].rstrip() for line in new_file(tmp_path).read_text().splitlines())
-    for line in yaml_of("README.md")[0].splitlines():
-        # The search uses the iterator up, so the order has to be the same.
-        assert line == "# …" or line in written, line
-
-
-def test_the_cluster_of_the_readme_is_valid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["--config", str(new_file(tmp_path)), "validate"]) == 0
+def test_the_init_of_the_readme_writes_a_valid_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    command = re.findall(r"(?m)^    mlops-infra (init .*)", (ROOT / "README.md").read_text())[0]
+    config = ["--config", str(tmp_path / "cluster.yaml")]
+    assert run([*config, *command.split()]) == 0
+    assert run([*config, "validate"]) == 0
     assert "CloudNativePG" not in capsys.readouterr().err
 
 

@@ -1,6 +1,6 @@
 """Connections to hosts: sockets, SSH, host keys, sudo, and one exchange per channel.
 
-docs/explanation/transport.md explains the design. Importing this package does not import Fabric and paramiko;
+docs/explanation/engine.md explains the design. Importing this package does not import Fabric and paramiko;
 `transport.ssh` does so at the first connection.
 """
 
