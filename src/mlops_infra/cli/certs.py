@@ -32,8 +32,8 @@ def renew(
 ) -> int:
     """Renew the masters' certificates that expire within 60 days.
 
-    A timer on each master does the same every week. API servers and etcd are not restarted; controller managers and
-    schedulers are, one master after the other. Also renews the administrator's kubeconfigs, on the masters and here,
+    A timer on each master does the same every week. etcd keeps running; API servers, controller managers and
+    schedulers restart, one master at a time. Also renews the administrator's kubeconfigs, on the masters and here,
     and the certificates of kubelets that have expired. Works without the API, even when all have expired. CAs are
     not renewed.
     """
