@@ -6,6 +6,8 @@ import shlex
 
 import pytest
 
+from mlops_infra.pod.common.tracking import PROOF_TAG, tags_of
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
@@ -17,15 +19,19 @@ pytestmark = [
         "client/project/assignments.py",
         "client/runs/credentials.py",
         "pod/jobs/variables.py",
+        "pod/node_keeper.py",
     ),
     pytest.mark.independent,
 ]
 
 STATUSES = """
 import json, sys, requests
-login, paths = map(json.loads, sys.argv[1:])
+login, asked = map(json.loads, sys.argv[1:])
 auth = login["MLFLOW_TRACKING_USERNAME"], login["MLFLOW_TRACKING_PASSWORD"]
-print([requests.get(f"http://localhost:5000/api/2.0/{path}", auth=auth).status_code for path in paths])
+def status(method, path, proof):
+    url = f"http://localhost:5000/api/2.0/{path}"
+    return requests.request(method, url, auth=auth, headers={"Mlops-Proof": proof}).status_code
+print([status(*request) for request in asked])
 """
 
 
@@ -35,7 +41,8 @@ def lab(one_node):
 
 
 def test_it_saves_a_run_and_reads_neither_its_variables_nor_its_recipe(lab, ada):
-    script = "printenv HF_TOKEN A >outputs/seen"
+    # A pod leaves so many last bytes to the keeper.
+    script = "printenv HF_TOKEN A >outputs/seen; head -c 70000000 /dev/urandom >outputs/large"
     first = ada.json("run", "-e", "HF_TOKEN=marked-token", "--", "A=marked-a", "sh", "-c", script)
     again = ada.json("run", "--again", first["id"])
     assert "marked-" not in lab.kubectl("-n apps get pods,jobs,configmaps -o json")
@@ -45,11 +52,18 @@ def test_it_saves_a_run_and_reads_neither_its_variables_nor_its_recipe(lab, ada)
     assert (ada.folder / "pulled/seen").read_text() == "marked-token\nmarked-a\n"
 
     artifacts = record["info"]["artifact_uri"].removeprefix("mlflow-artifacts:/")
+    proof = tags_of(record)[PROOF_TAG]
+    of_another_run = tags_of(ada.tracked(first["run"]))[PROOF_TAG]
+    log = f"mlflow-artifacts/artifacts/{artifacts}/logs/pod/000000.log"
     expected = {
-        f"mlflow-artifacts/artifacts?path={artifacts}/snapshots": 200,
-        f"mlflow-artifacts/artifacts/{artifacts}/mlops.json": 403,
-        "mlflow-artifacts/artifacts": 403,
-        f"mlflow/runs/get?run_id={again['run']}": 403,
+        ("PUT", log, ""): 428,
+        ("PUT", log, of_another_run): 428,
+        ("PUT", log, proof): 200,
+        ("GET", f"mlflow-artifacts/artifacts?path={artifacts}/snapshots", ""): 428,
+        ("GET", f"mlflow-artifacts/artifacts?path={artifacts}/snapshots", proof): 200,
+        ("GET", f"mlflow-artifacts/artifacts/{artifacts}/mlops.json", proof): 403,
+        ("GET", "mlflow-artifacts/artifacts", proof): 403,
+        ("GET", f"mlflow/runs/get?run_id={again['run']}", proof): 403,
     }
     login = base64.b64decode(lab.kubectl("-n mlops-ml get secret node-keeper -o jsonpath={.data.apps}")).decode()
     command = shlex.join(["python", "-c", STATUSES, login, json.dumps(list(expected))])

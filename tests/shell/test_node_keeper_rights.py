@@ -89,7 +89,7 @@ def change_notes(send, changes):
         ({"data": {"new": note("w1")}}, True),
         ({"data": {"own": note("w1", is_lost=True)}}, True),
         ({"data": {"own": None, "discard.own": None}}, True),
-        ({"data": {"lost": None, "discard.lost": None}}, True),
+        ({"data": {"lost": None}}, False),
         ({"data": {"new": note("w2")}}, False),
         ({"data": {"other": note("w1")}}, False),
         ({"data": {"other": None}}, False),

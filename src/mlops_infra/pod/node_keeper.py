@@ -19,7 +19,7 @@ from threading import Thread
 
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.text import size_text, some_of
-from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.tracking import PROOF_HEADER, Tracking
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.node_cache.cache_contents import Contents, Kind
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within, restore_reserve
@@ -170,16 +170,23 @@ def _disk_report(disk: Disk, caches: Mapping[str, Contents]) -> Json:
     }
 
 
+def tracking_with_proof(login: Mapping[str, str], proof: str) -> Tracking:
+    """Returns a client of MLflow for the run with this proof."""
+    # An upload of an hour must not begin again because of one failed request.
+    tracking = Tracking(login, retry_seconds=20)
+    tracking.server.headers[PROOF_HEADER] = proof
+    return tracking
+
+
 def save_results(namespace: str, runs: Path, cache: Path) -> None:
     """Runs for as long as the pod does."""
     # Here, so that not even a fault in these modules stops the pruning.
     from mlops_infra.pod.common.api import Api
     from mlops_infra.pod.saving.left_spools import LeftSpools
 
-    # An upload of an hour must not begin again because of one failed request.
-    tracking = Tracking(json.loads((_LOGINS / namespace).read_bytes()), retry_seconds=20)
+    connect = partial(tracking_with_proof, json.loads((_LOGINS / namespace).read_bytes()))
     pool = ThreadPoolExecutor(_UPLOADS_AT_ONCE)
-    spools = LeftSpools(runs, cache, tracking=tracking, api=Api(namespace), node=os.environ["NODE"], pool=pool, say=say)
+    spools = LeftSpools(runs, cache, connect=connect, api=Api(namespace), node=os.environ["NODE"], pool=pool, say=say)
     job = (f"{namespace}: deleting saved folders", spools.clear, _WATCHED_EVERY)
     Thread(target=repeat, args=job, daemon=True).start()
     repeat(f"{namespace}: saving results", spools.save, _WATCHED_EVERY)

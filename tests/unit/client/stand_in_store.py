@@ -10,7 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import urlencode
 
-from mlops_infra.addons.ml.programs.server.saving_requests import TAG_ROUTE, UPDATE_ROUTE, is_for_saving
+from mlops_infra.addons.ml.programs.server.saving_requests import TAG_ROUTE, UPDATE_ROUTE, is_for_saving, run_to_prove
 from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, Recipe
 from mlops_infra.pod.common.notes import Origin, obstacle
 from mlops_infra.pod.common.open_files import accesses_in
@@ -171,12 +171,18 @@ def keep(node, store, api=None):
     """One turn of the real node keeper on the node with this folder. Returns the notes' API."""
     api = StandInApi() if api is None else api
     (node / "runs").mkdir(exist_ok=True)
-    spools = LeftSpools(node / "runs", node / "cache", tracking=store, api=api, node="n1", pool=AtOnce(), say=print)
+    proofs = []
+
+    def connect(proof):
+        proofs.append(proof)
+        return store
+
+    spools = LeftSpools(node / "runs", node / "cache", connect=connect, api=api, node="n1", pool=AtOnce(), say=print)
     before = store.before
     refused = []
 
     def check_login(method, path):
-        if not _may_keeper_send(method, path):
+        if not _may_keeper_send(method, path, proofs):
             refused.append((method, path))
         before(method, path)
 
@@ -193,15 +199,18 @@ def keep(node, store, api=None):
     return api
 
 
-def _may_keeper_send(method, path):
+def _may_keeper_send(method, path, proofs):
+    """The proof of a `Pod` is the folder of its run's artifacts."""
     route = "/api/2.0/mlflow-artifacts/artifacts"
-    if method == "LIST":
-        return is_for_saving("GET", route, urlencode({"path": path}), b"")
-    if method == "ROOM":
-        return is_for_saving("GET", path, "", b"")
     if method == "POST":
         return f"/api/2.0/mlflow/{path}" in (UPDATE_ROUTE, TAG_ROUTE)
-    return is_for_saving(method, f"{route}/{path}", "", b"")
+    if method == "LIST":
+        request = ("GET", route, urlencode({"path": path}), b"")
+    elif method == "ROOM":
+        request = ("GET", path, "", b"")
+    else:
+        request = (method, f"{route}/{path}", "", b"")
+    return is_for_saving(*request) and any(run_to_prove(*request) in proof for proof in proofs)
 
 
 def own_accesses():
@@ -236,7 +245,7 @@ class Pod:
         if size == 1:
             origin = replace(origin, generation=generation_of(proposed["attempt"], 0))
         stays = settings.get("folder_stays", True)
-        self.spool = Spool(self.node / ("runs" if stays else f"cache/{UNSAVED}") / folder.name, origin)
+        self.spool = Spool(self.node / ("runs" if stays else f"cache/{UNSAVED}") / folder.name, origin, artifacts)
         self.top = self.spool.place / PROJECT if stays else folder / "code"
         (self.top / "outputs").mkdir(parents=True)
         self.write({name: content for name, content in (code or {}).items() if not name.endswith("/")})

@@ -384,7 +384,7 @@ def test_the_keeper_writes_only_where_a_runs_files_go(pod, store):
 def test_folders_that_wait_for_their_turn_have_notes(pod, store):
     pod.hand_over()
     api, busy = StandInApi(), SimpleNamespace(submit=lambda _: Future())
-    LeftSpools(pod.node / "runs", pod.node, tracking=store, api=api, node="n1", pool=busy, say=print).save()
+    LeftSpools(pod.node / "runs", pod.node, connect=lambda _: store, api=api, node="n1", pool=busy, say=print).save()
     assert json.loads(api["pod-1"])["until"]
 
 

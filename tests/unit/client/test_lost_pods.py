@@ -1,14 +1,17 @@
 """Which pods of a lost node are freed, and when a Job has ended."""
 
+import time
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
+from stand_in_store import StandInApi
 
 from mlops_infra.addons.ml.programs.keeper import users_pods
 from mlops_infra.app.access.leftovers import is_unfinished
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common import job
+from mlops_infra.pod.common.notes import Note, Origin, read_notes, write_note
 from mlops_infra.pod.common.web import RequestError
 
 
@@ -61,6 +64,16 @@ def test_only_our_pods_that_kubernetes_has_given_up_are_freed():
     )
     free_pods(api)
     assert api.deleted == ["pods/lost", "pods/run", "pods/starter"]
+
+
+def test_only_the_notes_of_losses_go_after_a_week():
+    api = StandInApi()
+    for name, days, is_lost in (("old loss", 8, True), ("new loss", 6, True), ("waits", 8, False)):
+        origin = Origin.of(dict.fromkeys(Origin.__annotations__, name))
+        write_note(api, Note(origin, "", time.time() - days * 86400, is_lost=is_lost))
+    with patch.object(users_pods, "Api", lambda _: api):
+        users_pods.remove_old_notes_of_losses(None, {"namespaces": ["apps"]}, {})
+    assert [note.origin.pod for note in read_notes(api)] == ["new loss", "waits"]
 
 
 def test_a_namespace_that_fails_does_not_hold_up_the_others():

@@ -56,7 +56,7 @@ def _settings(stores: Stores) -> Manifest:
     watchers = {"garage": bool(garage), "nodes": is_replicated, "postgres": is_replicated and ml.has_database}
     watchers["runs"] = has_run_logins(cluster)
     watchers["images"] = ml.registry
-    watchers |= dict.fromkeys(("lost pods", "needed images"), cluster.workbench.enabled)
+    watchers |= dict.fromkeys(("lost pods", "needed images", "notes"), cluster.workbench.enabled)
     watchers["weights"] = cluster.workbench.enabled and bool(cluster.teams)
     logins = {"registry": ml.registry, "s3": bool(garage), "mlflow": ml.tracking}
     return {

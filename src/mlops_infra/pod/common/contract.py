@@ -346,6 +346,13 @@ class Identity:
     run: str = ""
     experiment_id: str = ""
     artifacts: str = ""
+    proof: str = ""
+    """A random text that its pods leave on their nodes. MLflow lets a node keeper write to the run only with it."""
+
+    @property
+    def shown(self) -> dict[str, str]:
+        """The fields without the proof."""
+        return {name: value for name, value in asdict(self).items() if name != "proof"}
 
 
 @dataclass(frozen=True)

@@ -69,6 +69,7 @@ class Server:
     ca_file: str | None = None
     retry_seconds: float = 0
     uses_proxy: bool = False
+    headers: dict[str, str] = field(default_factory=dict, repr=False)
 
     def __post_init__(self) -> None:
         # Loading the system's CAs takes longer than a request.
@@ -113,7 +114,7 @@ class Server:
         self, method: str, path: str, content: bytes | BinaryIO | None, headers: Mapping[str, str], timeout: float
     ) -> HTTPResponse:
         """Sends a request once, and returns the unread answer. Raises the errors of urllib."""
-        sent = dict(headers)
+        sent = {**self.headers, **headers}
         if self.authorization:
             sent["Authorization"] = self.authorization
         asked = Request(self.url + path, content, sent, method=method)  # noqa: S310

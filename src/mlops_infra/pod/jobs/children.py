@@ -32,7 +32,7 @@ from mlops_infra.pod.common.image_name import is_pinned
 from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
 from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.common.text import say
-from mlops_infra.pod.common.tracking import Tracking, artifact_path, tags_of
+from mlops_infra.pod.common.tracking import PROOF_TAG, Tracking, artifact_path, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.gpu_memory import with_memory
@@ -60,6 +60,7 @@ def record(tracking: Tracking, recipe: Recipe, identity: Identity, title: str = 
     sizes["data"] = " ".join(f"{url}:{folder}" for folder, url in recipe.data.items())
     tags = {"mlops.id": identity.id, "mlflow.user": identity.person, **recipe.tags}
     tags |= {f"mlops.{name}": str(value) for name, value in sizes.items() if value}
+    tags[PROOF_TAG] = os.urandom(16).hex()
     created = tracking.post(
         "runs/create",
         experiment_id=identity.experiment_id,
@@ -71,7 +72,8 @@ def record(tracking: Tracking, recipe: Recipe, identity: Identity, title: str = 
 
 
 def _at(identity: Identity, run: Json) -> Identity:
-    return replace(identity, run=run["info"]["run_id"], artifacts=artifact_path(run["info"]["artifact_uri"]))
+    artifacts = artifact_path(run["info"]["artifact_uri"])
+    return replace(identity, run=run["info"]["run_id"], artifacts=artifacts, proof=tags_of(run).get(PROOF_TAG, ""))
 
 
 def recorded(tracking: Tracking, experiment_id: str, id_: str) -> Json | None:

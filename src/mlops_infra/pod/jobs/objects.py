@@ -7,7 +7,7 @@ import json
 import re
 import shlex
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, replace
+from dataclasses import replace
 from functools import cache
 from pathlib import PurePosixPath
 
@@ -172,7 +172,7 @@ def job(order: Order, settings: Settings, labels: Mapping[str, str] | None = Non
     if recipe.has_program and recipe.priority != "normal":
         all_labels["kueue.x-k8s.io/priority-class"] = f"mlops-{recipe.priority}"
     shown = {
-        **asdict(identity),
+        **identity.shown,
         "kind": recipe.kind,
         "name": recipe.name,
         "nodes": recipe.copies,

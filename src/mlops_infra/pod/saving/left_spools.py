@@ -24,8 +24,6 @@ from mlops_infra.pod.snapshots.spool import ORIGIN, SAVED, STOP, UNSAVED, Spool,
 _RETRIED_EVERY = 10
 _REUSABLE_SECONDS = 86400
 """How long a saved folder stays for its run's next pod."""
-_NOTED_SECONDS = 7 * 86400
-"""How long `mlops` is told of a loss."""
 _STRAY_SECONDS = 7 * 86400
 """How long a folder stays in which no program has started."""
 
@@ -38,14 +36,17 @@ class _Task:
 
 
 class LeftSpools:
-    """The spools in a namespace's folder `runs` and in its `cache`. `pool` runs the uploads."""
+    """The spools in a namespace's folder `runs` and in its `cache`.
+
+    `connect` returns a client of MLflow that shows a spool's proof, and `pool` runs the uploads.
+    """
 
     def __init__(
         self,
         runs: Path,
         cache: Path,
         *,
-        tracking: Tracking,
+        connect: Callable[[str], Tracking],
         api: Api,
         node: str,
         pool: Executor,
@@ -53,7 +54,7 @@ class LeftSpools:
     ) -> None:
         self._runs = runs
         self._cache = cache
-        self._tracking = tracking
+        self._connect = connect
         self._api = api
         self._node = node
         self._pool = pool
@@ -100,7 +101,8 @@ class LeftSpools:
         if (spool.folder / SAVED).exists():
             spool.close()
             return
-        self._tasks[place.name] = _Task(Rescue(spool, self._cache, self._tracking, self._api, self._say))
+        tracking = self._connect(spool.proof)
+        self._tasks[place.name] = _Task(Rescue(spool, self._cache, tracking, self._api, self._say))
 
     def _clear(self, place: Path) -> None:
         age = time.time() - place.lstat().st_mtime
@@ -127,8 +129,6 @@ class LeftSpools:
     def _tidy_notes(self) -> None:
         for note in read_notes(self._api):
             pod = note.origin.pod
-            if note.is_lost and time.time() > note.time + _NOTED_SECONDS:
-                remove_note(self._api, pod)
             if note.origin.node != self._node or note.is_lost:
                 continue
             places = [root / pod for root in (self._runs, self._cache / UNSAVED) if (root / pod).exists()]

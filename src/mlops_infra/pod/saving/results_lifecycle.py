@@ -9,7 +9,7 @@ import shutil
 import time
 import traceback
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from threading import Lock, Thread
@@ -85,7 +85,7 @@ class Keeping:
         self._tracking, self._api = Tracking(os.environ, retry_seconds=5), Api(job.api.namespace)
         self._folder_stays = order.has_lasting_folder
         self._keeper_saves_home = keeper_saves_home
-        self._spool = Spool(_place_of_spool(order, job), _origin_of(order, job))
+        self._spool = Spool(_place_of_spool(order, job), _origin_of(order, job), order.identity.proof)
         self._peers = Peers.of(job) if job.size > 1 else None
         outputs = posixpath.normpath(f"{order.recipe.folder}/outputs")
         self._scanner = Scanner(CODE, outputs, Ignored(order.recipe.ignored), (*SCRATCH, CACHE), has_home=True)
@@ -359,9 +359,9 @@ def _origin_of(order: Order, job: Job) -> Origin:
     pod = job.pods()[job.pod_name]
     created = pod["metadata"]["creationTimestamp"]
     return Origin(
-        **asdict(order.identity),
+        **order.identity.shown,
         kind=order.recipe.kind,
-        command=order.recipe.tags.get("mlops.command", "")[:200],
+        command="",  # The keepers of all nodes read the notes.
         nodes=order.recipe.nodes,
         submitted=created,
         pod=job.pod_name,

@@ -3,6 +3,7 @@
 It outlasts its pod. The pod holds a lock on it, and the node keeper saves what it finds without one.
 
     origin.json    the pod and its run
+    proof          what MLflow asks of a node keeper that writes to this run
     packs/, list   a snapshot that waits for its upload
     log, end       the log and the run's status, if MLflow has not got them
     work/, tmp/    the pod's /work and /tmp
@@ -13,7 +14,7 @@ It outlasts its pod. The pod holds a lock on it, and the node keeper saves what 
     saved          a mark: nothing is left to store
     reusable-*     lists of stored files that the run's next pod can take from work/
 
-The spools of release 0.4 have only the first three lines, and so have ours on a platform of that release.
+The spools of releases up to 0.5 have no proof. Those of 0.4 end with `end`, as ours do on a platform of that release.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from mlops_infra.pod.snapshots.packs import checked
 UNSAVED = "unsaved"
 """The folder in a namespace's cache with the spools that have no work/."""
 ORIGIN, ENDING, SAVED, STOP = "origin.json", "ending", "saved", "stop"
+_PROOF = "proof"
 _LARGEST_FILE = 2**29
 
 
@@ -45,7 +47,7 @@ class Spool:
     reached through their descriptors, and no link is followed.
     """
 
-    def __init__(self, place: Path, origin: Origin | None = None) -> None:
+    def __init__(self, place: Path, origin: Origin | None = None, proof: str = "") -> None:
         """Creates the spool of `origin`, or opens one. Opening raises BlockingIOError while another process has it."""
         with ExitStack() as opened:
             if origin:
@@ -53,12 +55,18 @@ class Spool:
             self.folder = opened.enter_context(pinned(place))
             self._packs = opened.enter_context(pinned(self.folder / "packs"))
             fcntl.flock(int(self.folder.name), fcntl.LOCK_EX if origin else fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if proof:
+                # Before the origin, from which on the node keeper takes the folder for a spool.
+                write_file(self.folder / _PROOF, proof.encode())
             if origin:
                 self.set_origin(origin)
             else:
                 self.origin = Origin.of(json.loads(read_file(self.folder / ORIGIN)))
+                with suppress(FileNotFoundError):
+                    proof = read_file(self.folder / _PROOF).decode("latin-1")
             self._opened = opened.pop_all()
         self.place = place
+        self.proof = proof
         self.list_file = self.folder / "list"
         self.log_file = self.folder / "log"
         self.end_file = self.folder / "end"

@@ -31,7 +31,7 @@ from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2
-PERIODS = {"runs": 0.2, "images": 0.2, "needed images": 10, "weights": 10}
+PERIODS = {"runs": 0.2, "images": 0.2, "needed images": 10, "notes": 600, "weights": 10}
 """The other pauses. Watchers with a short one wait for a change themselves."""
 WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
     "garage": garage_watch.watch,
@@ -39,6 +39,7 @@ WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
     "lost pods": users_pods.free_pods_of_lost_nodes,
     "needed images": users_pods.publish_needed_images,
     "nodes": nodes.watch,
+    "notes": users_pods.remove_old_notes_of_losses,
     "postgres": postgres.watch,
     "runs": run_logins.watch,
     "weights": users_pods.publish_weights_of_teams,

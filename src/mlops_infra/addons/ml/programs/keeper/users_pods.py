@@ -1,6 +1,7 @@
 """Watches the pods of `mlops` in the users' namespaces, so that no node keeper needs a right to them.
 
 It frees those on lost nodes, and publishes the images that each node has to keep and the weights that teams use.
+It also removes the old notes about lost files, whose node may be gone.
 """
 
 import json
@@ -13,6 +14,7 @@ from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import ID, STARTS, has_ended
 from mlops_infra.pod.common.lost_pods import free_lost_pods
 from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
+from mlops_infra.pod.common.notes import read_notes, remove_note
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.node_cache.weight_copies import OF_TEAMS, addresses_in, read_users
 
@@ -20,6 +22,8 @@ _LABELS = {ID, STARTS, ENDPOINT}
 """A pod of `mlops` has one of these. Other pods stay on a lost node: it may only be cut off, and a StatefulSet must not
 get a second pod of the same name."""
 _PAUSE_OF_A_SINGLE_NODE = 30
+_NOTED_SECONDS = 7 * 86400
+"""How long `mlops` is told of a loss."""
 
 
 def free_pods_of_lost_nodes(api: Api, settings: Json, _: Json) -> None:
@@ -64,6 +68,15 @@ def publish_weights_of_teams(api: Api, settings: Json, _: Json) -> None:
     addresses = addresses_in(" ".join(user.text for user in read_users(items)))
     common = [address for address in addresses if address.split("/")[2] not in settings["teams"]]
     api.patch(path_of(f"configmaps/{OF_TEAMS}"), {"data": {"time": str(began), "addresses": " ".join(common)}})
+
+
+def remove_old_notes_of_losses(_api: Api, settings: Json, _: Json) -> None:
+    """Raises RequestError."""
+    for namespace in settings["namespaces"]:
+        inside = Api(namespace)
+        for note in read_notes(inside):
+            if note.is_lost and time.time() > note.time + _NOTED_SECONDS:
+                remove_note(inside, note.origin.pod)
 
 
 def _pods_of_mlops(api: Api, fields: str) -> Iterator[Json]:

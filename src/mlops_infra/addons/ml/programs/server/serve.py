@@ -61,7 +61,7 @@ def serve(port: str, destination: str) -> None:
     app = room_routes.served(room, app)
     app = signed_uploads.served(room, destination, app)
     uvicorn.run(
-        workspaces.confined(node_keepers.limited(operators.identified(app))),
+        workspaces.confined(node_keepers.limited(room.sizes.sql, operators.identified(app))),
         host="0.0.0.0",  # noqa: S104 - in the pod
         port=int(port),
         log_config=str(server._UVICORN_LOG_CONFIG),
