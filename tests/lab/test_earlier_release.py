@@ -38,7 +38,7 @@ kubectl get node worker-1 -o 'jsonpath={.metadata.labels.rack}'
 cat /var/lib/mlops-infra/secrets.json /etc/mlops-infra/backup/recipients
 """
 RESTARTED = ("alertmanager-", "grafana-", "node-exporter-", "prometheus-")
-"""The pods whose settings have changed since that release. docs/how-to/upgrade-the-tool.md announces their restart."""
+"""The pods whose settings have changed since that release. CHANGELOG.md announces their restart."""
 
 
 def without_announced_restarts(state):
