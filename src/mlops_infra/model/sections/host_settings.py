@@ -106,7 +106,7 @@ class Kubelet(Section):
     def with_defaults(self, *, kills_single_processes: bool, hides_images: bool) -> Kubelet:
         """Returns these settings with the defaults of `config`, and without those of them that are `null`."""
         # When a notebook's cell runs out of memory, only its kernel is killed then, and not the whole notebook.
-        defaults = {**_KUBELET_DEFAULTS, "singleProcessOOMKill": kills_single_processes or None}
+        defaults: dict[str, object] = {**_KUBELET_DEFAULTS, "singleProcessOOMKill": kills_single_processes or None}
         # A digest is as good as a login: containerd takes what it has cached for one, whichever registry names it.
         defaults["nodeStatusMaxImages"] = 0 if hides_images else None
         merged = {**defaults, **self.config}
