@@ -12,6 +12,8 @@ from mlops_infra.errors import UsageError
 from mlops_infra.render.packaged import packaged_path
 
 MERGED_PAGES = {
+    "explanation/ml-database": "explanation/failures",
+    "explanation/transport": "explanation/engine",
     "how-to/add-a-node": "how-to/nodes",
     "how-to/from-laptop": "how-to/existing-projects",
     "how-to/from-slurm": "how-to/existing-projects",
@@ -53,7 +55,8 @@ def find_page(wanted: str) -> Page:
     pages = list_pages()
     found = [page for page in pages if _ends_with(page.name, name)]
     if not found:
-        successors = {present for former, present in MERGED_PAGES.items() if _ends_with(former, name)}
+        topics = MERGED_PAGES | _pages_of_checks(pages)
+        successors = {present for topic, present in topics.items() if _ends_with(topic, name)}
         found = [page for page in pages if page.name in successors]
     if len(found) == 1:
         return found[0]
@@ -66,6 +69,16 @@ def find_page(wanted: str) -> Page:
     elif similar := get_close_matches(name.rpartition("/")[2], [page.file.stem for page in pages], n=1):
         remedy = f"Did you mean {similar[0]}? {remedy}"
     raise UsageError(f"The manual has no page `{wanted}`", remedy=remedy)
+
+
+def _pages_of_checks(pages: list[Page]) -> dict[str, str]:
+    """Returns, for names such as `reference/checks/etcd.quorum`, the page that has this check as a heading."""
+    return {
+        f"reference/checks/{check}": page.name
+        for page in pages
+        if page.name.startswith("reference/checks/")
+        for check in re.findall(r"(?m)^## (\S+)$", page.text)
+    }
 
 
 def _ends_with(path: str, name: str) -> bool:

@@ -33,6 +33,11 @@ def test_the_end_of_a_former_name_is_enough():
     assert "sbatch" in find_page("from-slurm").text
 
 
+@pytest.mark.parametrize("name", ["etcd.quorum", "checks/etcd.quorum", "docs/reference/checks/etcd.quorum.md"])
+def test_the_name_of_a_check_leads_to_the_page_of_its_area(name):
+    assert find_page(name).name == "reference/checks/etcd-checks"
+
+
 def test_every_listed_page_opens(capsys):
     assert run(["docs", "--json"]) == 0
     listed = json.loads(capsys.readouterr().out)["pages"]
