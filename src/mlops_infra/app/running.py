@@ -17,7 +17,7 @@ from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import minor_of, parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addon.capabilities import KeepsData
-from mlops_infra.phases.addon.registry import addons, having
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import managed_components
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.kubeadm.drift import cluster_version
@@ -48,7 +48,7 @@ def as_running(
         context = replace(context, cluster=cluster)
         found += findings
     managed = managed_components(context.cluster)
-    upgraded = {*upgrade, *(name for addon in addons() for name in addon.upgraded_by_up)}
+    upgraded = {*upgrade, *(name for name, one in components().items() if one.is_upgraded_by_up)}
     # Kubernetes is the first: others follow it.
     for name, version in _versions(seen, runtimes or {}).items():
         wanted = getattr(context.cluster.versions, name)

@@ -231,7 +231,6 @@ ADDON = MlServices(
         "mlflow": MLFLOW,
         "distribution": REGISTRY,
     },
-    upgraded_by_up=("mlflow",),  # `up` dumps its database first.
     logs={"cloudnative-pg": f"{OPERATOR.namespace}_*/*", **{name: f"{NAMESPACE}_{name}-*/*" for name in _PODS}},
     has_volumes=True,
 )

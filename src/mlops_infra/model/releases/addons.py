@@ -33,6 +33,7 @@ class Component:
     title: str = ""
     source: str = ""
     oldest_kubernetes: str = ""
+    is_upgraded_by_up: bool = False
     ends: Mapping[str, date] = field(default_factory=dict)
     bounds: Mapping[str, str] = field(default_factory=dict)
     since: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)

@@ -41,8 +41,6 @@ class Addon(ABC):
     """By the name for `logs`: a pattern `namespace_pod*/container`."""
     is_adoptable: bool = False
     """It comes from upstream's manifest, so `up --adopt` may take over an existing installation."""
-    upgraded_by_up: tuple[str, ...] = ()
-    """Those of `workloads` that get a newer version from `up` itself. The others wait for `upgrade apply`."""
     is_pod_network: bool = False
     serves_workloads: bool = False
     """The user's own add-ons may need it, so they are applied after it."""
