@@ -9,6 +9,8 @@ import pytest
 from failure_site import configure, fetch
 from platform_lab import wait_for
 
+from mlops_infra.model.edit import set_value
+
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500), pytest.mark.covers("addons/monitoring")]
 
 NODE = "http://10.110.190.22"
@@ -76,3 +78,14 @@ def test_a_dashboard_of_the_web_page_outlives_the_pod_and_a_new_password(site):
     new = login(site, grafana=True)
     wait_for(lambda: "mine" in boards(site, new), 30)
     assert not boards(site, old)
+
+
+def test_a_dashboard_of_the_web_page_moves_into_the_volume_that_grafana_gets(site):
+    set_value(site.config, ("monitoring", "grafana", "volume"), value=None)
+    up(site, "--allow-data-loss", replicas=2)
+    words = login(site, grafana=True)
+    sent = ("-H", "Content-Type: application/json", "-d", json.dumps({"dashboard": {"uid": "old", "title": "Old"}}))
+    wait_for(lambda: fetch(site, f"{NODE}:30300/api/dashboards/db", *words, *sent)[0] == 200, 30)
+    up(site, replicas=2, grafana={"volume": "1Gi"})
+    wait_for(lambda: "old" in boards(site, words), 30)
+    assert site.json("plan")["empty"] and not site.kubectl("-n monitoring get jobs -o name")

@@ -81,7 +81,7 @@ ARRIVING: tuple[Arriving, ...] = (
     ),
     Arriving(
         "monitoring.grafana.volume",
-        "Grafana restarts with a volume for dashboards and users, so export those that were made by hand until now",
+        "Grafana restarts with a volume, into which its dashboards, users and settings are copied first",
         declined_by=None,
         applies=lambda cluster: cluster.has_monitoring and bool(cluster.storage.claimed),
     ),

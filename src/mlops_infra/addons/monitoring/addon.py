@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.ingress.names import node_url, web_url
 from mlops_infra.addons.monitoring.alertmanager import secret_name
-from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN, PINNED_PLUGIN_FROM
+from mlops_infra.addons.monitoring.grafana import CLAIMS, LOG_PLUGIN, PINNED_PLUGIN_FROM
 from mlops_infra.addons.monitoring.host_exporters import balancer_exporter, master_exporter, no_balancer_exporter
 from mlops_infra.addons.monitoring.login import (
     GRAFANA_PASSWORD,
@@ -167,5 +167,6 @@ ADDON = Monitoring(
     },
     switch=("monitoring.enabled", "false"),
     has_volumes=True,
+    saved_claims=tuple(f"{NAMESPACE}/{name}" for name in CLAIMS),
     unsaved_claims=("monitoring/prometheus", "monitoring/prometheus-2"),
 )

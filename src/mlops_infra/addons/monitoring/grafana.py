@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from mlops_infra.addons.ingress.names import web_url
@@ -9,6 +11,7 @@ from mlops_infra.addons.logging.shared import PORT, store_host
 from mlops_infra.addons.monitoring.dashboard_json import LOG_SOURCE, Board, board_json
 from mlops_infra.addons.monitoring.login import GRAFANA_PASSWORD, NAMESPACE
 from mlops_infra.addons.monitoring.standby import entry_services, instances
+from mlops_infra.core import Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import PYTHON, addon_images
 from mlops_infra.model.releases.data import addon_files
@@ -20,15 +23,29 @@ from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.pod.common import shipping
-from mlops_infra.render import to_yaml
+from mlops_infra.render import render, to_yaml
 from mlops_infra.render.catalogue import Artifact
+from mlops_infra.resources import kubectl_prelude
+from mlops_infra.resources.api_apply import APPLY
 
-__all__ = ["GRAFANA", "LOG_PLUGIN", "PINNED_PLUGIN_FROM", "grafana_objects", "provisioning", "shipped_boards"]
+__all__ = [
+    "CLAIMS",
+    "GRAFANA",
+    "LOG_PLUGIN",
+    "PINNED_PLUGIN_FROM",
+    "database_copies",
+    "grafana_objects",
+    "provisioning",
+    "shipped_boards",
+]
 
 GRAFANA = "grafana"
+CLAIMS = (GRAFANA, f"{GRAFANA}-2")
+"""The claims of Grafana and of its standby, which have the names of their Deployments."""
 PINNED_PLUGIN_FROM = "12.4"
 """Older releases of Grafana keep the pod that running platforms have, which installs the latest plugin for logs."""
-_PLUGINS = "/var/lib/grafana/plugins"
+_HOME = "/var/lib/grafana"
+_PLUGINS = f"{_HOME}/plugins"
 _PLUGIN_INSTALLER = "mlops_infra.addons.monitoring.programs.log_plugin"
 _PROVISIONING = "grafana-provisioning"
 _SITE_CA = "site-ca.crt"
@@ -65,7 +82,7 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
     else:
         plugin = _latest_plugin(cluster)
     # The standby's claim stays while there is only one node.
-    names = (GRAFANA, f"{GRAFANA}-2")[: cluster.monitoring.replicas]
+    names = CLAIMS[: cluster.monitoring.replicas]
     claims = [claim for name in names for claim in volume_claim(cluster, name, NAMESPACE, settings.volume)]
     values = {
         "annotations": {"mlops-infra/password": mark, "mlops-infra/config": config},
@@ -82,6 +99,20 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
         *manifests("monitoring/grafana", cluster, url=url, dashboards=volume, downloads_nothing=is_pinned, **values),
         *entry_services(cluster, GRAFANA, GRAFANA, 3000, settings.node_port),
     )
+
+
+def database_copies(cluster: Cluster) -> Iterator[Shell]:
+    """The actions that carry the database of each running Grafana over, before its pod is replaced to get a volume."""
+    for name in instances(cluster, GRAFANA, []):
+        claims = volume_claim(cluster, name, NAMESPACE, cluster.monitoring.grafana.volume)
+        if not claims:
+            continue
+        job = f"{name}-copy"
+        objects = (*claims, *manifests("monitoring/grafana-copy", cluster, name=name, job=job))
+        script = kubectl_prelude() + render(
+            "monitoring/copy-database.sh.j2", namespace=NAMESPACE, name=name, job=job, home=_HOME, apply=APPLY.split()
+        )
+        yield Shell(f"keep the database of {name}", script, 900, "\n".join(map(json.dumps, objects)).encode())
 
 
 def shipped_boards(cluster: Cluster) -> list[Board]:

@@ -11,7 +11,7 @@ from typing import Any
 
 from mlops_infra.addons.ingress.names import ingress_for, until_ingresses_are_accepted
 from mlops_infra.addons.monitoring.alertmanager import alertmanager_config, proxy_variables
-from mlops_infra.addons.monitoring.grafana import grafana_objects
+from mlops_infra.addons.monitoring.grafana import database_copies, grafana_objects
 from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
 from mlops_infra.addons.monitoring.login import login_secret, protected_url, with_login
 from mlops_infra.addons.monitoring.prometheus import NAMESPACE, prometheus_config, prometheus_objects
@@ -44,7 +44,10 @@ _READY = (
 def monitoring_resources(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     """When disabled, installed monitoring is deleted."""
     objects = monitoring_objects(cluster, context) if cluster.has_monitoring else ()
-    before = (*_checked(cluster, context), *until_ingresses_are_accepted(cluster)) if objects else ()
+    before: tuple[Shell, ...] = ()
+    if objects:
+        # The copies come last: what somebody saves in Grafana between them and the apply is lost.
+        before = (*_checked(cluster, context), *until_ingresses_are_accepted(cluster), *database_copies(cluster))
     resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
     if objects and any(context.monitoring.groups.values()):
         resources += (LoadedRules(context.monitoring.groups),)

@@ -14,8 +14,8 @@ from mlops_infra.app.volumes.restore import VolumeRestore, new_home, put_volume
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.addon.capabilities import data_of
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.phases.volumes import LEFT_OUT
 from mlops_infra.render import render
 
 __all__ = ["Moves", "discard_own_claims", "own_claims", "plan_moves"]
@@ -56,7 +56,8 @@ class Moves:
 def own_claims(now: Situation, node: str) -> list[str]:
     """The claims of monitoring and logs on this node."""
     there = (one.full_name for one in now.claims if one.node == node)
-    return [name for name in there if name in (*LEFT_OUT, "monitoring/grafana", "monitoring/grafana-2")]
+    ours = {name for addon in addons() for name in (*addon.saved_claims, *addon.unsaved_claims)}
+    return [name for name in there if name in ours]
 
 
 def discard_own_claims(now: Situation, node: str, platform: Platform) -> None:
