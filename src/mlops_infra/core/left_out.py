@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-__all__ = ["LeftOut", "LeftOutObject", "parse_left_out"]
+__all__ = ["LeftOut", "LeftOutObject", "original_key", "parse_left_out"]
 
 _REASONS = {
     "also-a-folder": "other objects are in a folder of this name",
@@ -47,8 +47,13 @@ class LeftOut:
 def parse_left_out(lines: Iterable[str]) -> LeftOut:
     """Reads lines of the form `COUNT KEY<tab>REASON`, and ignores others."""
     found = [match for line in lines if (match := re.fullmatch(r"(\d+) (.*)\t(\S+)", line))]
-    objects = tuple(LeftOutObject(_SHOWN_AS.sub(_original, match[2]), match[3]) for match in found)
+    objects = tuple(LeftOutObject(original_key(match[2]), match[3]) for match in found)
     return LeftOut(int(found[0][1]) if found else 0, objects)
+
+
+def original_key(shown: str) -> str:
+    """The key that rclone shows in this way."""
+    return _SHOWN_AS.sub(_original, shown)
 
 
 def _original(shown: re.Match[str]) -> str:

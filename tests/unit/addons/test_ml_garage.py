@@ -3,6 +3,7 @@
 import base64
 import gzip
 import hashlib
+import io
 import json
 import os
 import random
@@ -23,7 +24,7 @@ from botocore.exceptions import ClientError
 
 from mlops_infra.addons.ml.copier import copy_script
 from mlops_infra.addons.ml.garage import _settings
-from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins
+from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins, metadata
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.site_stores import login_findings
 from mlops_infra.builds.prebuilt import prebuilt
@@ -358,10 +359,10 @@ class Dump:
         (self.tools / "stat").write_text(f"#!/bin/sh\necho {mebibytes} 10000 1048576\n")
         (self.tools / "stat").chmod(0o755)
 
-    def __call__(self, *words, failing=0, pausing=""):
+    def __call__(self, *words, failing=0, pausing="", typed=""):
         places = {"directory": str(self.directory), "tools": str(self.tools)}
         script = render("ml/dump.sh.j2", database=False, objects=True, reserve="total / 5", **places)
-        return self.run(script, *words, FAILING=str(failing), PAUSING=pausing)
+        return self.run(script, *words, typed=typed, FAILING=str(failing), PAUSING=pausing)
 
     def interrupted(self, command, act, about):
         """Calls `act` with a count before each call of rclone that has the word `about`."""
@@ -401,7 +402,7 @@ class Dump:
         settings = {f"RCLONE_CONFIG_{end}_{name}": value for end in ("OLD", "NEW") for name, value in old.items()}
         return self.run(script, **settings)
 
-    def run(self, script, *words, **more):
+    def run(self, script, *words, typed="", **more):
         (self.tools / "calls").write_text("")
         environment = {
             "PATH": f"{self.tools}:{os.environ['PATH']}",
@@ -411,7 +412,7 @@ class Dump:
             **more,
         }
         command = ["sh", "-c", script, "dump.sh", *words]
-        return subprocess.run(command, env=environment, capture_output=True, errors="replace", check=False)
+        return subprocess.run(command, input=typed, env=environment, capture_output=True, errors="replace", check=False)
 
     @property
     def commands(self):
@@ -611,26 +612,65 @@ def test_an_overwrite_that_keeps_its_size_and_an_old_checksum_reaches_the_dump(s
         assert script.files("datasets") == {"set": content}
 
 
-def test_odd_metadata_fails_neither_a_dump_nor_its_load(store):
+def post(s3, key, fields):
+    """A form's fields are not signed as headers, so Garage takes any value."""
+    form = s3.generate_presigned_post("datasets", key, dict(fields), [{name: value} for name, value in fields.items()])
+    sent = {**form["fields"], "file": ("f", PACKED * 200)}
+    assert urllib3.PoolManager().request("POST", form["url"], fields=sent).status < 300
+
+
+def restore_pending(script, monkeypatch, capsys):
+    """Does what the masters' tool does after a load, and returns what is kept as refused."""
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(script("pending_metadata").stdout.encode())))
+    capsys.readouterr()
+    metadata.restore(script.store, script.store.settings)
+    return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+
+
+def test_odd_metadata_comes_back_also_after_an_interrupted_load(store, monkeypatch, capsys):
     script, s3 = Dump(store), store.client(KEYS["platform"])
     script.set_up()
-    wanted = put_described(s3, "usual", "1")
-    odd = {"large": "x" * 7000, "mtime": "yesterday", "uid": "nobody", "empty": "", "name": "Größe", "gap": "a  b"}
-    odd["md5chksum"] = "A" * 22 + "=="
-    for name, value in odd.items():
-        form = s3.generate_presigned_post(
-            "datasets", name, {f"x-amz-meta-{name}": value}, [{f"x-amz-meta-{name}": value}]
-        )
-        fields = {**form["fields"], "file": ("f", b"1")}
-        assert urllib3.PoolManager().request("POST", form["url"], fields=fields).status < 300
+    put_described(s3, "usual", "1")
+    values = {"large": "x" * 7000, "uid": "nobody", "empty": "", "name": "Größe", "tab": "a\tb", "gap": "a  ü"}
+    odd = {name: {f"x-amz-meta-{name}": value} for name, value in values.items()}
+    odd["download"] = {"Content-Disposition": 'attachment; filename="a  b.csv"'}
+    odd["all"] = {name: value for fields in odd.values() for name, value in fields.items()}
+    for key, fields in odd.items():
+        post(s3, key, {"Content-Type": "text/csv", "x-amz-meta-mtime": "1700000000.123456789", **fields})
+    copies = ("line\n‛", "a b+%2F?ü/&\\")
+    for key in copies:
+        s3.copy_object(Bucket="datasets", Key=key, CopySource="datasets/gap")
+    wanted = {key: described(s3, key) for key in (*odd, *copies, "usual")}
+    post(s3, "of rclone", {"x-amz-meta-mtime": "yesterday", "x-amz-meta-md5chksum": "A" * 22 + "=="})
     assert script("save").returncode == 0 and script.left_out() == {}
     script.lose_store()
-    done = script("load-objects")
-    # Garage refuses the signature of a header with two spaces in a row.
-    assert "gap" in done.stderr and "They are loaded without it" in done.stderr
-    assert done.returncode == 0 and described(s3, "usual") == wanted
-    assert contents(s3) == dict.fromkeys(odd, b"1") | {"usual": PACKED}
-    assert described(s3, "large")["Metadata"]["large"] == odd["large"]
+    assert script("load-objects").returncode == script("load-objects").returncode == 0
+    assert "gap" not in described(s3, "gap")["Metadata"], "Garage refuses rclone's signature of two spaces in a row"
+    assert restore_pending(script, monkeypatch, capsys) == []
+    assert {key: described(s3, key) for key in wanted} == wanted
+    assert described(s3, "of rclone")["Body"] == PACKED * 200
+    assert script("use").returncode == 0 and script("pending_metadata").stdout == ""
+
+
+def test_only_the_headers_that_the_store_cannot_take_are_left_and_they_are_kept(store, monkeypatch, capsys):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    many = {f"x-amz-meta-n{number}": "1" for number in range(120)}
+    post(s3, "table", {"Content-Type": "text/csv", **many})
+    assert script("save").returncode == 0
+    script.lose_store()
+    assert script("load-objects").returncode == 0
+    (refused,) = restore_pending(script, monkeypatch, capsys)
+    # Garage takes at most 100 headers in a request.
+    assert refused["object"] == "datasets/table" and 20 < len(refused["headers"]) < 40
+    monkeypatch.setattr("http.client._MAXHEADERS", 200)
+    found = described(s3, "table")
+    assert found["ContentType"] == "text/csv"
+    assert {f"x-amz-meta-{name}": value for name, value in found["Metadata"].items()} | refused["headers"] == many
+    for line in ("first\n", "second\n", "first\n"):
+        assert script("keep_metadata", typed=line).returncode == 0
+    assert script("use").returncode == script("save").returncode == 0
+    assert (script.directory / "refused-metadata").read_text() == "first\nsecond\n"
 
 
 def test_an_object_whose_metadata_is_not_told_is_named_and_asked_again(store):

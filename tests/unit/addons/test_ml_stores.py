@@ -5,6 +5,7 @@ The namespace is a stand-in in memory, which understands the commands that these
 
 import json
 import shlex
+import subprocess
 from contextlib import nullcontext, suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -20,6 +21,7 @@ from mlops_infra.addons.ml.programs.keeper import dump
 from mlops_infra.addons.ml.shared import ROOT
 from mlops_infra.addons.ml.status import MlState
 from mlops_infra.addons.ml.streaming import STREAMING_SCRIPT
+from mlops_infra.addons.ml.tool import tool
 from mlops_infra.app import addon_data
 from mlops_infra.core import Plan, Secret
 from mlops_infra.core.left_out import parse_left_out
@@ -51,6 +53,7 @@ class Namespace:
     is_held: bool = False
     gib_in_dump: int = 1
     left_out: str = ""
+    refused: str = ""
     copier: str = ""
     failing: int = 0
     after: bool = False
@@ -97,6 +100,8 @@ class Namespace:
                 return f"{self.gib_in_dump * 2**30}\n"
             case ["set", "--", "left_out"]:
                 return self.left_out
+            case ["set", "--", "inside", "dump", *_]:
+                return self.refused
             case ["set", "--", "space"]:
                 return f"data-{self.store}-0 {10 * 2**20} {40 * 2**20} {100 * 2**20}\n"
             case ["set", "--", "keeper" | "weed_repair", *_]:
@@ -234,10 +239,50 @@ def test_without_tracking_ml_restore_deletes_the_database_only_with_seaweedfs(pl
 @pytest.mark.parametrize("store", ["objects", "garage"])
 def test_ml_restore_deletes_nothing_before_the_dump_is_held_and_the_restore_is_noted(platform_of, store):
     before = Namespace.of(store)
+    last = 0
     for namespace, has_succeeded in attempts(platform_of, before, run(restore.RestoreMl())):
-        assert has_succeeded == (namespace.failing == 0) and "dump" in namespace.claims
+        # The last query only asks for a note.
+        last = last or namespace.queries
+        assert has_succeeded == (namespace.failing in (0, last)) and "dump" in namespace.claims
         if has_succeeded or namespace.claims != before.claims:
             assert namespace.is_held and namespace.noted["restore"] == "yes" and namespace.noted["store"] == store
+
+
+def test_ml_restore_says_where_the_metadata_is_that_the_store_cannot_take(platform_of):
+    namespace = Namespace.of("garage")
+    platform = platform_of(namespace)
+    assert restore.metadata_notes(platform) == []
+    namespace.refused = "2\n"
+    notes = []
+    restore.RestoreMl().apply(platform, SimpleNamespace(note=notes.append), restore.RestoreMl().plan(platform))
+    assert "of 2 objects" in notes[-1] and notes[-1].endswith("cat /dump/refused-metadata")
+    namespace.failing = namespace.queries + 1
+    assert "It is unknown" in restore.metadata_notes(platform)[0]
+
+
+PODS = """
+wait_for() { :; }
+note() { :; }
+noted() { :; }
+inside() {
+  case $* in
+  *'dump steps'*) echo load-objects use ;;
+  *pending_metadata) echo pending ;;
+  *'metadata restore') echo "rest of $(cat)"; return "$KEEPER" ;;
+  *keep_metadata) echo "kept $(cat)" ;;
+  *'dump.sh use') echo used ;;
+  esac
+}
+set_up
+"""
+
+
+@pytest.mark.parametrize(("status", "said"), [(0, "kept rest of pending\nused\n"), (1, "")])
+def test_a_load_ends_only_when_the_pending_metadata_is_written_or_kept(status, said):
+    functions = tool(cluster(), "stores").partition("\ncommand=$1")[0]
+    command = ["sh", "-c", f"KEEPER={status}\n{functions}{PODS}"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (status, said)
 
 
 def test_ml_restore_names_what_the_dump_lacks_before_it_asks(platform_of):

@@ -43,7 +43,7 @@ CONTAINERS = {
 """The container with a program of ours, by the name of its Deployment."""
 PURE = re.compile(
     r"mlops_infra\.(addons\.\w+\.programs\..*|pod\..*|(.*\.)?__init__\.py"
-    r"|kube\.(objects|fit|cards|giving_way|guarantees)\.py)"
+    r"|kube\.(objects|fit|cards|giving_way|guarantees)\.py|core\.left_out\.py)"
 )
 IN_MLFLOW = {"boto3", "botocore", "mlflow", "sqlalchemy", "starlette", "uvicorn"}
 EVENT = {

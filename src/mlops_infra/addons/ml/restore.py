@@ -22,10 +22,12 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
 from mlops_infra.phases.access import team_record
 from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.ui.console import count_of
 
-__all__ = ["MlRestore", "RestoreMl"]
+__all__ = ["MlRestore", "RestoreMl", "metadata_notes"]
 
 _AGAIN = "Run the same command again."
+_REFUSED = "/dump/refused-metadata"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +88,27 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             person.note("· deleting the stores")
             StoreAdmin(platform, "Nothing was deleted", _AGAIN).tool("dump", "hold", planned.saved)
             wipe(StoreAdmin(platform, "The ML stores were not deleted completely", _AGAIN))
-            return Followed(planned.follow_up.apply(platform, person))
+            converged = planned.follow_up.apply(platform, person)
+        for note in metadata_notes(platform):
+            person.note(note)
+        return Followed(converged)
+
+
+def metadata_notes(platform: Platform) -> list[str]:
+    """Says where the metadata is kept that a restore could not give back to its objects, if there is any."""
+    if not (has_dump(platform.cluster) and platform.cluster.ml.has_object_store):
+        return []
+    command = f"kubectl -n {NAMESPACE} exec deployment/{DUMP} -- cat {_REFUSED}"
+    try:
+        count = StoreAdmin(platform, "", "").tool(
+            "inside", DUMP, "sh", "-c", f"[ ! -s {_REFUSED} ] || wc -l <{_REFUSED}"
+        )
+    except InfraError:
+        return [f"It is unknown whether the store has taken all metadata. If not, this prints the rest: {command}"]
+    if not count.strip():
+        return []
+    objects = count_of(int(count), "object")
+    return [f"The store cannot take some of the metadata of {objects}. It is kept, and this prints it: {command}"]
 
 
 def heirs_after(admin: StoreAdmin, saved: str) -> tuple[str, ...]:

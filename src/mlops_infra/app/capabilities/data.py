@@ -34,3 +34,7 @@ class ManagesCopies(KeepsData):
     @abstractmethod
     def recover(self, platform: Platform, empty: Sequence[str]) -> None:
         """Lets the next `up` fill the claims that a restore has created empty."""
+
+    def restore_notes(self, platform: Platform) -> Iterable[str]:
+        """What the user must know about its data after a restore and its `up`. This one raises nothing."""
+        return ()

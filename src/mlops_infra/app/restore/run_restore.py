@@ -15,6 +15,7 @@ from mlops_infra.app.access.runs import read_runs, stop_commands
 from mlops_infra.app.addon_data import recover
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
+from mlops_infra.app.capabilities.data import ManagesCopies
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.foreign_losses import Cause, Loss, losses_by
@@ -36,6 +37,7 @@ from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe
 
 __all__ = ["Proof", "RestoreCluster", "Restored", "Uploaded", "recover_missing_site", "retried"]
@@ -171,6 +173,9 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         for error in volumes.errors:
             person.show(error)
         proof = _prove(platform, person, self.steps)
+        for addon in having(ManagesCopies, platform.cluster):
+            for note in addon.restore_notes(platform):
+                person.note(note)
         # The ML services were down the first time.
         revoked |= _revoke_again(platform, revocations)
         _name_runs(platform, person, list(revoked.values()))

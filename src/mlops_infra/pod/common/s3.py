@@ -40,16 +40,14 @@ def signed(
     query: str,
     *,
     method: str = "GET",
-    content_type: str = "",
+    more: Mapping[str, str] | None = None,
     body: bytes = b"",
 ) -> dict[str, str]:
     """Returns the headers of a request, with AWS Signature Version 4. `login` has AWS's variables."""
     digest = hashlib.sha256(body).hexdigest()
     moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     scope = f"{moment[:8]}/{_region(login)}/s3/aws4_request"
-    headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": moment}
-    if content_type:
-        headers["content-type"] = content_type
+    headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": moment, **(more or {})}
     if token := login.get("AWS_SESSION_TOKEN"):
         headers["x-amz-security-token"] = token
     headers = dict(sorted(headers.items()))

@@ -15,14 +15,17 @@ from mlops_infra.pod.common.web import Json, address, request
 S3_PORT = 8333
 
 
-def s3(garage: Garage, method: str, path: str, query: str = "") -> str:
+def s3(garage: Garage, method: str, path: str, query: str = "", headers: dict[str, str] | None = None) -> str:
     """Sends a request without a body, signed with the platform's key, and returns the answer."""
     key = next(key for key in json.loads(os.environ["S3_KEYS"]) if key["buckets"] is None)
     login = {"AWS_ACCESS_KEY_ID": key["id"], "AWS_SECRET_ACCESS_KEY": key["secret"]}
     host = address(garage.host, S3_PORT)
     # `request` always sends a content type, and Garage wants it signed.
-    headers = signed(login, host, quote(path), query, method=method, content_type="text/xml")
-    return request(method, f"http://{host}{quote(path)}?{query}", None, headers, timeout=60).decode()
+    own = {"content-type": "application/octet-stream", **(headers or {})}
+    all_headers = signed(login, host, quote(path), query, method=method, more=own)
+    # Garage reads headers as UTF-8, and urllib writes them as Latin-1.
+    sent = {name: value.encode().decode("latin-1") for name, value in all_headers.items()}
+    return request(method, f"http://{host}{quote(path)}?{query}", None, sent, timeout=60).decode()
 
 
 def delete(api: Api, settings: Json, name: str) -> None:

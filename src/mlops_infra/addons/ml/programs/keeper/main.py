@@ -18,6 +18,7 @@ from mlops_infra.addons.ml.programs.keeper import (
     garage_watch,
     kept_images,
     logins,
+    metadata,
     nodes,
     postgres,
     run_logins,
@@ -55,6 +56,7 @@ COMMANDS: dict[str, Callable[..., None]] = {
     "images delete": kept_images.delete_of_team,
     "logins set_up": logins.set_up,
     "logins update": logins.update,
+    "metadata restore": metadata.restore,
 }
 """Other releases of mlops-infra, and the scripts that they have left on the masters, use these names too."""
 
