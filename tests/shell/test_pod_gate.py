@@ -18,6 +18,7 @@ HOST, NODE, NAS, SERVICE = "10.99.0.1", "10.99.0.2", "10.99.0.4", "10.96.0.20"
 BRIDGE, POD, NEIGHBOUR, READER = "10.244.0.1", "10.244.0.5", "10.244.0.6", "10.244.0.7"
 FORGED = "10.244.1.5"
 """An address of the second node's pods, which the first pod has taken."""
+TUNNEL, OTHER_END = "10.244.0.0", "10.244.1.0"
 NETWORK = f"""
 ip netns exec $host sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.default.rp_filter=0
 ip netns exec $host sysctl -qw net.bridge.bridge-nf-call-iptables=1 net.bridge.bridge-nf-call-ip6tables=1
@@ -39,6 +40,10 @@ attach $node lan {NODE} {HOST}
 ip -n $host addr add {HOST}/24 dev lan
 ip -n $host route add 10.244.1.0/24 via {NODE}
 ip -n $node addr add {NAS}/24 dev eth0
+ip -n $host link add flannel.1 up type veth peer name flannel.1 netns $node
+ip -n $node link set flannel.1 up
+ip -n $host addr add {TUNNEL} peer {OTHER_END} dev flannel.1
+ip -n $node addr add {OTHER_END} peer {TUNNEL} dev flannel.1
 ip -n $pod addr add {FORGED}/32 dev eth0
 ip -n $neighbour route add {FORGED} via {POD}
 ip netns exec $host nft 'table ip services {{ chain before {{ type nat hook prerouting priority dstnat;
@@ -54,9 +59,10 @@ except ConnectionRefusedError:
 except OSError:
     pass
 """
-PLACES = {POD: "pod", FORGED: "pod", READER: "reader", NODE: "node"}
+PLACES = {POD: "pod", FORGED: "pod", READER: "reader", NODE: "node", OTHER_END: "node"}
 METRICS = [(HOST, 2381), (HOST, 9100), (BRIDGE, 10249), (NODE, 9100), (NODE, 10256), (SERVICE, 80)]
-CLOSED = [*((POD, *target) for target in METRICS), (POD, "fe80::6%eth0", 8000), (FORGED, NEIGHBOUR, 8000)]
+TO_METRICS = [*((POD, *target) for target in METRICS), (OTHER_END, TUNNEL, 9100)]
+CLOSED = [*TO_METRICS, (POD, "fe80::6%eth0", 8000), (FORGED, NEIGHBOUR, 8000)]
 OPEN = [
     *((READER, *target) for target in METRICS),
     (NODE, HOST, 9100),
@@ -64,6 +70,7 @@ OPEN = [
     (POD, NEIGHBOUR, 9100),
     (POD, NAS, 9100),
     (POD, HOST, 6443),
+    (OTHER_END, TUNNEL, 10256),  # as `doctor` tries the tunnel
 ]
 
 
@@ -106,4 +113,4 @@ def test_a_pod_reads_no_metrics_of_hosts_and_uses_no_other_address(names):
 
 def test_without_the_firewall_the_metrics_are_open_to_pods_too(names):
     load(names, security={"firewall": False})
-    assert reached(names, CLOSED) == CLOSED[: len(METRICS)]
+    assert reached(names, CLOSED) == TO_METRICS
