@@ -95,6 +95,6 @@ ADDON = Logging(
     switch=("logging.store", "none"),
     logs={NAMESPACE: f"{NAMESPACE}_*/*"},
     has_volumes=True,
-    unsaved_claims=tuple(f"{NAMESPACE}/{name}" for name in NAMES.values()),
+    claims={f"{NAMESPACE}/{name}": False for name in NAMES.values()},
     loss_option="allow_log_loss",
 )

@@ -167,6 +167,5 @@ ADDON = Monitoring(
     },
     switch=("monitoring.enabled", "false"),
     has_volumes=True,
-    saved_claims=tuple(f"{NAMESPACE}/{name}" for name in CLAIMS),
-    unsaved_claims=("monitoring/prometheus", "monitoring/prometheus-2"),
+    claims={f"{NAMESPACE}/{name}": name in CLAIMS for name in ("prometheus", "prometheus-2", *CLAIMS)},
 )

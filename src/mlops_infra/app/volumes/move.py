@@ -56,7 +56,7 @@ class Moves:
 def own_claims(now: Situation, node: str) -> list[str]:
     """The claims of monitoring and logs on this node."""
     there = (one.full_name for one in now.claims if one.node == node)
-    ours = {name for addon in addons() for name in (*addon.saved_claims, *addon.unsaved_claims)}
+    ours = {name for addon in addons() for name in addon.claims}
     return [name for name in there if name in ours]
 
 

@@ -45,10 +45,8 @@ class Addon(ABC):
     serves_workloads: bool = False
     """The user's own add-ons may need it, so they are applied after it."""
     has_volumes: bool = False
-    unsaved_claims: tuple[str, ...] = ()
-    """Its claims, as `NAMESPACE/NAME`, that are backed up only if cluster.yaml selects them."""
-    saved_claims: tuple[str, ...] = ()
-    """Its claims that are backed up like those of users. `up` makes both kinds anew when their node has left."""
+    claims: Mapping[str, bool] = field(default_factory=dict)
+    """The claims that `up` makes anew when their node has left, as `NAMESPACE/NAME`, and whether each is backed up."""
     loss_option: str = "allow_data_loss"
     """The option of `up` that accepts the loss of its data."""
 
@@ -80,6 +78,11 @@ class Addon(ABC):
     def is_switched_off(self, cluster: Cluster) -> bool:
         """Whether cluster.yaml says so, which allows to delete its data."""
         return not self.is_on(cluster)
+
+    @property
+    def unsaved_claims(self) -> tuple[str, ...]:
+        """Those of `claims` that are backed up only if cluster.yaml selects them."""
+        return tuple(name for name, is_saved in self.claims.items() if not is_saved)
 
     @cached_property
     def folder(self) -> Path:
