@@ -412,7 +412,7 @@ def test_results_are_saved_with_the_login_of_their_namespace(tmp_path, monkeypat
     monkeypatch.setattr("mlops_infra.pod.common.api.Api", str.upper)
     monkeypatch.setattr(node_keeper, "repeat", lambda _, work, __: calls.append(work.__self__))
     node_keeper.save_results("vision", Path("/runs/vision"), Path("/caches/vision"))
-    assert (calls[0]._tracking.server.url, calls[0]._api, calls[0]._node) == ("http://mlflow", "VISION", "w1")
+    assert (calls[0]._connect("proof").server.url, calls[0]._api, calls[0]._node) == ("http://mlflow", "VISION", "w1")
 
 
 def stopped(node):
