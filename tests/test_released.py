@@ -1,19 +1,15 @@
-"""What earlier releases offer to programs still works. tests/released has a list for each."""
+"""What a release offers to programs still works. tests/released has its list."""
 
 import importlib
 import inspect
 import json
 import re
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from mlops_infra import aliases, core
 from mlops_infra.model.defaults import ARRIVING
 from mlops_infra.model.omitted import earlier_defaults
-from mlops_infra.phases import programs
-from mlops_infra.testing.platform import FakePlatform, FakeWire
 from released.surface import surface
 
 RELEASES = sorted((Path(__file__).parent / "released").glob("*.txt"))
@@ -49,10 +45,11 @@ CHANGED = {
     'default versions.node_exporter "1.9.0"': STAYS,
     'default versions.prometheus "2.53.3"': STAYS,
     'default versions.traefik "3.7.13"': STAYS,
-    "option mlops logs #1 required": "without it, the command takes the last run",
-    "option mlops pull #1 required": "without it, the command takes the last run",
-    "option logs #1 required": "it is optional",
-    'default host.time_sync "timesyncd"': "the two releases disagree",
+    "python core:Operation.standing": "it was a deprecated name of `status`",
+    "python core:OperationStatus.underway": "it was a deprecated name of `in_progress`",
+    "python core:Step.knocks": "it was a deprecated name of `needs_new_connection`",
+    "python testing.platform:FakeWire.look_script": "it was a deprecated name of `observe_script`",
+    "python testing.platform:FakeWire.read_look": "it was a deprecated name of `read_observation`",
 }
 
 
@@ -70,10 +67,9 @@ def exists(line):
         return found is not None
     if member:
         return hasattr(found, member)
-    return keyword in {*inspect.signature(found).parameters, *aliases.MEMBERS.get(found.__name__, ())}
+    return keyword in inspect.signature(found).parameters
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)
 def test_nothing_of_a_release_is_gone_or_has_another_default(release, today):
     missing = set(release.read_text().splitlines()) - today - CHANGED.keys()
@@ -85,33 +81,3 @@ def test_a_running_platform_treats_each_changed_default_as_this_list_says():
     kept = {f"default {key} {json.dumps(value)}" for key, value in earlier_defaults({}).items()} - arriving
     assert {line for line, reason in CHANGED.items() if reason == ARRIVES} <= arriving
     assert {line for line, reason in CHANGED.items() if reason == STAYS} <= kept
-
-
-@pytest.mark.parametrize(("old", "new"), aliases.MODULES.items())
-def test_a_moved_module_is_found_at_its_old_place(old, new):
-    moved = importlib.import_module(new)
-    name = moved.__all__[0]
-    with pytest.warns(DeprecationWarning, match=f"use {new}.{name}"):
-        assert getattr(importlib.import_module(old), name) is getattr(moved, name)
-
-
-def test_renamed_values_work_and_warn():
-    with pytest.warns(DeprecationWarning, match="use mlops_infra.phases.programs.install_phases"):
-        from mlops_infra.phases.catalogue import phases_for
-    assert phases_for is programs.install_phases
-    with pytest.warns(DeprecationWarning, match="use mlops_infra.core.OperationStatus"):
-        assert core.Standing is core.OperationStatus
-    assert not hasattr(core, "Sitting")
-
-
-def test_renamed_keywords_and_attributes_work_and_warn_the_caller():
-    with pytest.warns(DeprecationWarning, match="needs_new_connection") as warnings:
-        step = core.Step("firewall", "m1", knocks=True)
-        assert step.knocks and step.needs_new_connection
-        assert not replace(step, knocks=False).needs_new_connection
-    assert warnings[0].filename == __file__
-    with pytest.warns(DeprecationWarning, match="status"):
-        operation = core.Operation("id", "title", frozenset(), standing=len, script=str)
-    assert operation.status is len
-    with pytest.warns(DeprecationWarning, match="observe_script"):
-        assert FakeWire(FakePlatform()).look_script(None) == b""

@@ -1,8 +1,5 @@
 """The data types of the engine: values only, no I/O."""
 
-from typing import TYPE_CHECKING
-
-from mlops_infra.aliases import former_name
 from mlops_infra.core.address import bracketed, https_url
 from mlops_infra.core.change import Action, Change, Handler, Kind, PutFile, Resource, Shell
 from mlops_infra.core.closure import closure_of
@@ -104,6 +101,3 @@ __all__ = [
     "scaled",
     "to_bytes",
 ]
-
-if not TYPE_CHECKING:  # mypy would accept every name
-    __getattr__ = former_name(__name__)

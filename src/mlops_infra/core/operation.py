@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from mlops_infra.aliases import with_former_names
 from mlops_infra.core.change import PutFile
 from mlops_infra.core.facts import Facts
 from mlops_infra.core.probe import Probe
@@ -26,7 +25,6 @@ class OperationState(StrEnum):
     UNKNOWN = "unknown"
 
 
-@with_former_names
 @dataclass(frozen=True, slots=True)
 class OperationStatus:
     """The state of an operation on its host, and the reason."""
@@ -64,7 +62,6 @@ class Input:
     deadline: int = 60
 
 
-@with_former_names
 @dataclass(frozen=True, slots=True)
 class Operation:
     """Work that is not idempotent by itself.

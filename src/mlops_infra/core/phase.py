@@ -6,7 +6,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from mlops_infra.aliases import with_former_names
 from mlops_infra.core.change import Resource
 from mlops_infra.core.operation import Operation
 
@@ -21,7 +20,6 @@ class StepId(NamedTuple):
     host: str
 
 
-@with_former_names
 @dataclass(frozen=True, slots=True)
 class Step:
     """What one phase declares on one host: first its resources in order, then its operations in order.

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
-from mlops_infra.aliases import with_former_names
 from mlops_infra.core import (
     ABSENT,
     UNKNOWN,
@@ -182,7 +181,6 @@ class _FakeHeld:
         self.open = False
 
 
-@with_former_names
 class FakeWire:
     """Implements the engine's `Wire` on a FakePlatform."""
 
