@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import codecs
+import json
 import re
 import warnings
 from base64 import b64decode
@@ -72,8 +72,7 @@ def _blocks(content: bytes, labels: tuple[str, ...], options: str) -> list[tuple
     """
     if _PKCS12.match(content):
         raise Unreadable(f"is PKCS#12; convert it: openssl pkcs12 -in FILE {options} -out NEW")
-    is_utf_16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = content.decode("utf-16" if is_utf_16 else "latin-1", "replace")
+    text = content.decode(json.detect_encoding(content), "replace")
     if "-----BEGIN " not in text:
         return [(0, content)]
     found = []
