@@ -10,9 +10,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from mlops_infra.client.base.login import current
-from mlops_infra.pod.common.contract import Identity, Recipe, Sweep
-from mlops_infra.pod.common.job import PARENT_TAG
 from mlops_infra.pod.common.tracking import LOG_PART, Tracking
+from mlops_infra.pod.contract.jobs import PARENT_TAG
+from mlops_infra.pod.contract.order import Identity
+from mlops_infra.pod.contract.recipe import Recipe, Sweep
 from mlops_infra.pod.jobs.children import derived_id, record, recorded
 
 RUNS = 1000

@@ -19,10 +19,10 @@ from mlops_infra.builds.haproxy import haproxy_command
 from mlops_infra.client.serving import gateway
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
-from mlops_infra.pod.common.contract import Gateway, ServedModel
 from mlops_infra.pod.common.web import RequestError, request
+from mlops_infra.pod.contract.keys import fingerprint
+from mlops_infra.pod.contract.order import Gateway, ServedModel
 from mlops_infra.pod.serving.counts import Counts
-from mlops_infra.pod.serving.keys import fingerprint
 
 PRODUCTS = MirrorLayout(default_directory()).products
 SOURCE = str(Path(mlops_infra.__file__).parents[1])

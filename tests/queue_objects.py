@@ -4,7 +4,7 @@ import itertools
 import json
 
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.load import LOAD
+from mlops_infra.pod.contract.load import LOAD
 
 GPU, CLOCK = "nvidia.com/gpu", itertools.count(10**6)
 GUARANTEES = {"vision": 2, "speech": 2}

@@ -81,7 +81,7 @@ def test_modules_hold_one_idea_and_stay_short() -> None:
 def test_text_reaches_the_terminal_only_through_ui_console(module: Path) -> None:
     """Text of hosts and pods may hold control characters; `ui.console.write` shows them without their effect."""
     name = str(module.relative_to(SOURCE))
-    if name == "ui/console.py":
+    if name == "terminal/console.py":
         return
     # Their output is the log of their pod.
     in_pods = ("pod/common/text.py", "pod/install/mlflow_hook.py")

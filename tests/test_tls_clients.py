@@ -18,15 +18,16 @@ from mlops_infra.app.backup.s3 import S3CopyStore
 from mlops_infra.app.user_files.tls import check_ca_file
 from mlops_infra.client.base import failures
 from mlops_infra.client.serving import model_files
+from mlops_infra.common import tls
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.backup import S3Destination
-from mlops_infra.pod.common import s3, tls
+from mlops_infra.pod.common import s3
 from mlops_infra.pod.common.web import RequestError, Server
 from mlops_infra.pod.node_cache import weights
 from mlops_infra.render import catalogue
 
-SOURCE = Path(tls.__file__).parents[2]
+SOURCE = Path(tls.__file__).parents[1]
 CONTEXT_OPTIONS = {
     "urlopen": "context",
     "HTTPSConnection": "context",
@@ -37,7 +38,7 @@ CONTEXT_OPTIONS = {
 """The functions that connect, each with its parameter for a context."""
 OWN_CONTEXTS = ("create_default_context", "SSLContext", "urlretrieve", "boto3.client", "kr8s.asyncio.api")
 EXCEPTIONS = {
-    "pod/common/tls.py": "it makes the context",
+    "common/tls.py": "it makes the context",
     "pod/common/web.py": "an empty context for http:// URLs",
     "addons/ml/programs/server/admin.py": "plain HTTP to MLflow, and boto3 as MLflow uses it",
     "addons/ml/programs/server/freeing.py": "boto3 as MLflow uses it",
@@ -83,9 +84,7 @@ def test_no_client_bypasses_our_context():
         may_connect = any(word in source for word in ("urllib", "http.client", "httpx", "ssl", "boto3", "pg8000"))
         if may_connect and (calls := list(bypasses(source))):
             found[path.relative_to(SOURCE).as_posix()] = calls
-    assert {name: found[name] for name in found.keys() - EXCEPTIONS} == {}, (
-        "Use mlops_infra.pod.common.tls.client_context."
-    )
+    assert {name: found[name] for name in found.keys() - EXCEPTIONS} == {}, "Use mlops_infra.common.tls.client_context."
     assert EXCEPTIONS.keys() <= found.keys()
 
 

@@ -10,7 +10,7 @@ from ml_events_table import ANSWERS, DEGRADES, RESTARTS
 
 from mlops_infra.kube.pod import Pod
 from mlops_infra.pod.common.environment import CODE, CONTROL
-from mlops_infra.pod.common.job import ID, RANK, exit_code_of
+from mlops_infra.pod.contract.jobs import ID, RANK, exit_code_of
 
 
 class Row:

@@ -17,7 +17,7 @@ from instances import free_instance
 from platform_lab import MAIN, PlatformLab, wait_for
 from ruamel.yaml import YAML
 
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 from reference_platform import pinned_text
 
 EXAMPLES = Path(__file__).parents[2] / "examples"

@@ -12,7 +12,7 @@ from log_store import found, http, logging_with, prometheus, store_pod, wait_for
 from platform_lab import HOSTS, PlatformLab, wait_for
 
 from mlops_infra.addons.logging.elk import INDEX
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long, pytest.mark.covers("addons/logging")]
 

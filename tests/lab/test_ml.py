@@ -38,7 +38,7 @@ from ruamel.yaml import YAML
 from workbench_site import Member, serves_wine
 
 from console_blocks import examples_of, masked, matches, outputs_of
-from mlops_infra.pod.common.reserves import Reserves, Threshold
+from mlops_infra.pod.contract.reserves import Reserves, Threshold
 
 pytestmark = [
     pytest.mark.lab,

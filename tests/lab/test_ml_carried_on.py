@@ -22,8 +22,8 @@ pytestmark = [
         "addons/workbench/templates",
         "client/cli/renew_commands.py",
         "phases/record.py",
-        "pod/common/contract.py",
-        "pod/common/programs_release.py",
+        "pod/contract/names.py",
+        "pod/contract/programs_release.py",
     ),
 ]
 

@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(3600),
-    pytest.mark.covers("client/base/session.py", "pod/common/contract.py"),
+    pytest.mark.covers("client/base/session.py", "pod/contract/names.py"),
 ]
 
 RELEASE = "e7e25aec"

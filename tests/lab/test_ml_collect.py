@@ -22,9 +22,9 @@ pytestmark = [
     pytest.mark.covers(
         "addons/ml/collect*.py",
         "addons/ml/programs/server",
-        "pod/common/model_sources.py",
+        "pod/contract/model_sources.py",
         "pod/common/removal.py",
-        "pod/common/store_needs.py",
+        "pod/contract/store_needs.py",
     ),
     pytest.mark.independent,
 ]

@@ -13,7 +13,7 @@ pytestmark = [
         "addons/folders",
         "client/base/folders.py",
         "client/runs/mount_failures.py",
-        "pod/common/folders.py",
+        "pod/contract/folders.py",
         "pod/jobs/folder_mounts.py",
         "pod/node_cache/folder_check.py",
     ),

@@ -19,7 +19,7 @@ pytestmark = [
         "client/cli/remove_commands.py",
         "client/runs/remove.py",
         "pod/common/removal.py",
-        "pod/common/store_needs.py",
+        "pod/contract/store_needs.py",
         "pod/jobs/last_files.py",
         "pod/jobs/retention.py",
     ),

@@ -14,7 +14,7 @@ pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.covers(
         "pod/measuring",
-        "pod/common/load.py",
+        "pod/contract/load.py",
         "pod/common/load_queries.py",
         "pod/common/metric_names.py",
         "client/runs/forwarding.py",

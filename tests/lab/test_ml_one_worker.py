@@ -14,7 +14,14 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(3600),
     pytest.mark.covers(
-        "pod/*.py", "pod/common", "client/*.py", "client/base", "client/cli", "addons/ml/*.py", "addons/workbench/*.*"
+        "pod/*.py",
+        "pod/common",
+        "pod/contract",
+        "client/*.py",
+        "client/base",
+        "client/cli",
+        "addons/ml/*.py",
+        "addons/workbench/*.*",
     ),
 ]
 

@@ -13,7 +13,7 @@ pytestmark = [
         "client/cli/renew_commands.py",
         "client/serving/renewal.py",
         "client/serving/renewed_template.py",
-        "pod/common/programs_release.py",
+        "pod/contract/programs_release.py",
     ),
     pytest.mark.independent,
 ]

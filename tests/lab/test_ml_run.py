@@ -29,6 +29,7 @@ pytestmark = [
         "docs/reference/python-client.md",
         "pod/agent.py",
         "pod/common",
+        "pod/contract",
         "pod/jobs/objects.py",
         "pod/watchdogs",
     ),

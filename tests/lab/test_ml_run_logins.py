@@ -20,7 +20,7 @@ pytestmark = [
         "addons/ml/templates/manifests/run-logins.yaml.j2",
         "app/access/runs.py",
         "client/runs/run_logins.py",
-        "pod/common/run_login.py",
+        "pod/contract/run_login.py",
         "pod/common/wait_for_platform.py",
     ),
     pytest.mark.independent,

@@ -9,8 +9,8 @@ from platform_lab import wait_for
 from run_programs import ON_CUE, cue, pulled, started
 from workbench_site import ONE_REPLICA
 
-from mlops_infra.pod.common.reserves import Reserves, Threshold
-from mlops_infra.pod.common.short_disk import SHORT_DISK
+from mlops_infra.pod.contract.reserves import Reserves, Threshold
+from mlops_infra.pod.contract.short_disk import SHORT_DISK
 
 pytestmark = [
     pytest.mark.lab,
@@ -24,8 +24,8 @@ pytestmark = [
         "kube/full_disks.py",
         "model/eviction.py",
         "phases/kubeadm/disk_thresholds.py",
-        "pod/common/reserves.py",
-        "pod/common/short_disk.py",
+        "pod/contract/reserves.py",
+        "pod/contract/short_disk.py",
         "pod/watchdogs/node_state.py",
         "templates/hosts/largest.sh.j2",
     ),

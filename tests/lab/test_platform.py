@@ -23,6 +23,7 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(3300),
     pytest.mark.covers(
+        "common",
         "core",
         "engine",
         "kube",
@@ -30,6 +31,7 @@ pytestmark = [
         "phases",
         "render",
         "resources",
+        "terminal",
         "testing",
         "transport",
         "ui",

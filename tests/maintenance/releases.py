@@ -22,7 +22,7 @@ from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.versions import Versions
-from mlops_infra.ui.console import write
+from mlops_infra.terminal.console import write
 
 __all__ = ["main", "proposal", "remarks"]
 

@@ -19,6 +19,8 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
+from mlops_infra.common.image_name import ImageName
+from mlops_infra.common.registry import Endpoint, HttpRequest, HttpResponse, complete, look_up, nearest_tags, origin_of
 from mlops_infra.core import SystemFact
 from mlops_infra.errors import InfraError
 from mlops_infra.mirror.homes import Homes, NotFoundError
@@ -33,18 +35,8 @@ from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
 from mlops_infra.model.sections.versions import tested_with
 from mlops_infra.phases.host.distribution import SUPPORTED, oldest_containerd
 from mlops_infra.phases.kubeadm.releases import pause_image
-from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.registry import (
-    Endpoint,
-    HttpRequest,
-    HttpResponse,
-    complete,
-    look_up,
-    nearest_tags,
-    origin_of,
-)
 from mlops_infra.render.catalogue import Artifact
-from mlops_infra.ui.console import write
+from mlops_infra.terminal.console import write
 from pinned import ARTIFACTS, all_images
 
 __all__ = ["Checked", "check", "kubernetes_versions", "main", "packaged"]

@@ -14,8 +14,8 @@ from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.workbench.keeper import node_keeper_objects
 from mlops_infra.core import Secret
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.pod.common.contract import NOTES_MAP
-from mlops_infra.pod.common.short_disk import SHORT_DISK
+from mlops_infra.pod.contract.names import NOTES_MAP
+from mlops_infra.pod.contract.short_disk import SHORT_DISK
 
 pytestmark = [*needs_binaries, pytest.mark.long]
 

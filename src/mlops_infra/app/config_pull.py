@@ -15,8 +15,8 @@ from mlops_infra.app.site.recorded_values import recorded_values
 from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied
+from mlops_infra.common.files import replace_file
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.files import replace_file
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.transport import Transport
 

@@ -12,6 +12,7 @@ from typing import Literal
 from mlops_infra.builds.prebuilt import buildable
 from mlops_infra.builds.recipes.workbench import uv_images
 from mlops_infra.builds.source import fill_from_source
+from mlops_infra.common.tls import client_context
 from mlops_infra.core import Emit
 from mlops_infra.mirror.build import MirrorFacts, Origin, facts_of, fill_mirror
 from mlops_infra.mirror.homes import Homes
@@ -19,7 +20,6 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import Say, say_through
 from mlops_infra.mirror.upstream import fill_from_upstream
 from mlops_infra.mirror.versions import MirrorPlan
-from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["Source", "build_mirror", "ensure_built", "usable_source"]
 

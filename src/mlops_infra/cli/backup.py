@@ -171,8 +171,8 @@ def key_export(
     Examples:  mlops-infra backup key export /media/usb/mlops-key.txt  |  mlops-infra backup key export | lpr
     """
     from mlops_infra.app.site.backup_keys import export_key, key_state
+    from mlops_infra.terminal.console import write
     from mlops_infra.ui.backup import key_shape
-    from mlops_infra.ui.console import write
 
     out, context = _opened(ctx)
     secret = export_key(context.site, file)

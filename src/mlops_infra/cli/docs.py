@@ -18,6 +18,6 @@ def docs(
 
     The manual is installed with mlops-infra. On a terminal, a long page opens in $PAGER or less. Connects to no host.
     """
-    from mlops_infra.ui.manual import show_manual
+    from mlops_infra.terminal.manual import show_manual
 
     show_manual(name, as_json=options_of(ctx).json)

@@ -20,7 +20,7 @@ def explain(
     """
     from mlops_infra.app.doctor.diagnose import explained
     from mlops_infra.doctor.catalogue import CHECKS
-    from mlops_infra.ui.console import table
+    from mlops_infra.terminal.console import table
     from mlops_infra.ui.doctor import explanation_text
     from mlops_infra.ui.output import Output
 

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
     from mlops_infra.app.platform import Platform, Request
     from mlops_infra.app.site.context import SiteContext
+    from mlops_infra.terminal.console import Style
     from mlops_infra.transport.ssh import SshTransport
-    from mlops_infra.ui.console import Style
     from mlops_infra.ui.output import Output
     from mlops_infra.ui.terminal import Terminal, View
 

@@ -19,8 +19,8 @@ from mlops_infra.cli.init_questions import ask_destination, ask_hosts, ask_name,
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
+from mlops_infra.terminal.console import write
 from mlops_infra.ui.config import show_json, show_warnings, show_written
-from mlops_infra.ui.console import write
 
 __all__ = ["init"]
 

@@ -15,7 +15,7 @@ from mlops_infra.app.init.backup_destination import FORMS, parse_destination
 from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.units import Size, size_of
 from mlops_infra.model.sections.values import ClusterName, HostOrAddress, NodeName, is_dns_name
-from mlops_infra.ui.console import write
+from mlops_infra.terminal.console import write
 
 __all__ = ["ask_destination", "ask_hosts", "ask_name", "ask_optional", "parse_size"]
 

@@ -39,7 +39,7 @@ def logs(  # noqa: PLR0917 - Typer reads options from parameters
     from mlops_infra.addons.logging.queries import LogQuery
     from mlops_infra.addons.logging.stored import find_logs
     from mlops_infra.app.logs.from_hosts import Line, parse_since, source_of
-    from mlops_infra.ui.errors import show
+    from mlops_infra.terminal.errors import show
     from mlops_infra.ui.stream import line_text, lines_shape, no_lines_text
 
     options = options_of(ctx)

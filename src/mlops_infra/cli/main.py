@@ -244,20 +244,20 @@ def run(arguments: Sequence[str]) -> int:
         sys.stdout = open("/dev/null", "w")  # noqa: PTH123, SIM115
         return ExitCode.FAILED
     except Exception as error:
-        from mlops_infra.ui.errors import unexpected
+        from mlops_infra.terminal.errors import unexpected
 
         return _show(unexpected(error), as_json=as_json)
     return answer if isinstance(answer, int) else ExitCode.DONE
 
 
 def _write(stream: TextIO, text: str) -> None:
-    from mlops_infra.ui.console import write
+    from mlops_infra.terminal.console import write
 
     write(stream, text)
 
 
 def _show(error: InfraError, *, as_json: bool) -> int:
-    from mlops_infra.ui.errors import show
+    from mlops_infra.terminal.errors import show
 
     show(error, as_json=as_json)
     return error.exit_code

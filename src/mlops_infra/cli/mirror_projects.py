@@ -29,13 +29,13 @@ from mlops_infra.mirror.uv import uv_program
 from mlops_infra.mirror.wheels import Wheels
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.pod.common.build_tools import TOOLS
-from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.environment import headless, resolve, shared_part
 from mlops_infra.pod.common.job import RunError
-from mlops_infra.pod.common.uv_program import UvError, end_of
+from mlops_infra.pod.common.uv_program import UvError
+from mlops_infra.pod.contract.downloads import PUBLIC, end_of, with_python_of
+from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.install import conda
 from mlops_infra.pod.install.cuda import USUAL_CUDA
-from mlops_infra.pod.jobs.objects import with_python_of
 
 
 @dataclass(frozen=True)
@@ -99,7 +99,7 @@ class Additions:
             self.say.note(f"a package needs Python {wheels.python} to be resolved, which is fetched from conda-forge")
             micromamba = conda.Micromamba(self.layout.products.root / "micromamba")
             only_python = Needs(conda=[f"python={wheels.python}"], channels=["conda-forge"])
-            locked = conda.lock_of(micromamba.resolve(only_python, "", self.say.note), conda.PUBLIC)
+            locked = conda.lock_of(micromamba.resolve(only_python, "", self.say.note), PUBLIC)
             prefix = code.with_name(".python")
             micromamba.install(locked, prefix, "--no-pyc")
             self._add_resolved(replace(wheels, interpreter=f"{prefix}/bin/python"), needs, code, None)
@@ -129,7 +129,7 @@ class Additions:
                 self.say.note("these packages of conda work only with --gpus")
                 continue
             add_conda_packages(self.layout.conda, packages, needs.channels, self.say)
-            locks.append(conda.lock_of(packages, conda.PUBLIC))
+            locks.append(conda.lock_of(packages, PUBLIC))
         return list(dict.fromkeys(locks))
 
     def _add_resolved(self, wheels: Wheels, needs: Needs, code: Path, installed: Path | None) -> None:

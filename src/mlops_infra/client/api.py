@@ -37,8 +37,8 @@ from mlops_infra.client.serving.endpoints import Endpoint
 from mlops_infra.client.serving.releases import NewVersion, check_version
 from mlops_infra.client.serving.rollback import roll_back
 from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.pod.contract.keys import DEFAULT_CALLER
 from mlops_infra.pod.jobs.trials import Trial
-from mlops_infra.pod.serving.keys import DEFAULT_CALLER
 
 __all__ = [
     "Caller",

@@ -14,7 +14,7 @@ import typer
 from mlops_infra import __version__
 from mlops_infra.client.cli.commands import command_line
 from mlops_infra.errors import Declined, ExitCode, InfraError, UsageError
-from mlops_infra.ui.console import write
+from mlops_infra.terminal.console import write
 
 
 def run(arguments: list[str]) -> int:
@@ -39,7 +39,7 @@ def run(arguments: list[str]) -> int:
     except (Declined, BrokenPipeError):
         return ExitCode.FAILED
     except Exception as error:
-        from mlops_infra.ui.errors import show
+        from mlops_infra.terminal.errors import show
 
         known = _explained(error)
         show(known, as_json="--json" in takewhile(lambda word: word != "--", arguments))
@@ -48,7 +48,7 @@ def run(arguments: list[str]) -> int:
 
 def _explained(error: Exception) -> InfraError:
     from mlops_infra.client.base.failures import explained
-    from mlops_infra.ui.errors import unexpected
+    from mlops_infra.terminal.errors import unexpected
 
     if isinstance(error, InfraError):
         return error

@@ -16,7 +16,7 @@ from mlops_infra import __version__
 from mlops_infra.client.page.assets import static_files
 from mlops_infra.client.runs.inside import PACKAGES, client_files, zip_files
 from mlops_infra.errors import InfraError
-from mlops_infra.render.manual import list_pages
+from mlops_infra.terminal.manual_pages import list_pages
 
 REQUIREMENTS = (
     *PACKAGES,

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from mlops_infra.kube.fit import requests_of
 from mlops_infra.kube.guarantees import person_of
 from mlops_infra.kube.objects import Object, quantity
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID
-from mlops_infra.pod.common.load import GpuLoad, load_of
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.jobs import ID
+from mlops_infra.pod.contract.load import GpuLoad, load_of
 
 __all__ = ["Card", "Holder", "NodeMetrics", "cards_of", "holder_of", "read_metrics"]
 

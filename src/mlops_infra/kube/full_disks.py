@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from mlops_infra.common.text import some_of
 from mlops_infra.kube.fit import matches
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.short_disk import SHORT_DISK
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.pod.contract.short_disk import SHORT_DISK
 
 __all__ = ["why_disks_refuse", "with_room"]
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from mlops_infra.kube.fit import matches
 from mlops_infra.kube.guarantees import Consumer, Room, Shares, usable_nodes
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.load import Load, load_of, notice_seconds
+from mlops_infra.pod.contract.load import Load, load_of, notice_seconds
 
 __all__ = ["idle_seconds", "in_the_way", "may_be_stopped"]
 

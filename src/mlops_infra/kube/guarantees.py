@@ -15,7 +15,7 @@ from typing import Literal
 
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
 from mlops_infra.kube.objects import Object, quantity
-from mlops_infra.pod.common.contract import PERSON
+from mlops_infra.pod.contract.names import PERSON
 
 __all__ = [
     "JOB_UID",

@@ -15,8 +15,8 @@ from mlops_infra.kube.guarantees import PAUSED_UNTIL
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
-from mlops_infra.pod.common.job import NO_IMAGE, pull_cause
-from mlops_infra.pod.common.short_disk import HAS_ROOM
+from mlops_infra.pod.contract.jobs import NO_IMAGE, pull_cause
+from mlops_infra.pod.contract.short_disk import HAS_ROOM
 
 __all__ = ["QueuedJob", "amount_text", "queued_jobs", "why_no_node", "why_no_room", "why_not_running"]
 

@@ -10,11 +10,11 @@ from urllib.parse import unquote
 
 import httpx
 
+from mlops_infra.common.tls import client_context
 from mlops_infra.mirror.download import download, staged
 from mlops_infra.mirror.progress import Say
 from mlops_infra.mirror.retries import RESUME
-from mlops_infra.pod.common.tls import client_context
-from mlops_infra.pod.install.conda import PUBLIC, micromamba_package
+from mlops_infra.pod.contract.downloads import PUBLIC, micromamba_package
 
 __all__ = ["add_conda_packages"]
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+from mlops_infra.common.tls import client_context
 from mlops_infra.mirror.progress import MirrorError, Say, say_through
 from mlops_infra.mirror.retries import connection_error, status_error, with_retries
-from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["Homes", "HttpAnswer", "NotFoundError", "UnauthorizedError"]
 

@@ -15,12 +15,12 @@ from urllib.parse import quote
 
 import httpx
 
+from mlops_infra.common.tls import client_context
 from mlops_infra.errors import UsageError
 from mlops_infra.mirror.cache import sha256_file
 from mlops_infra.mirror.download import download, read_document, staged
 from mlops_infra.mirror.hub import MODEL_NAME
 from mlops_infra.mirror.progress import MirrorError, Say
-from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["add_model"]
 

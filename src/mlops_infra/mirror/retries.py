@@ -8,8 +8,8 @@ from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
 from typing import TypeVar
 
+from mlops_infra.common.tls import CA_REMEDY, is_certificate_refused
 from mlops_infra.mirror.progress import MirrorError, Say
-from mlops_infra.pod.common.tls import CA_REMEDY, is_certificate_refused
 
 __all__ = ["PAUSES", "RESUME", "connection_error", "status_error", "with_retries"]
 

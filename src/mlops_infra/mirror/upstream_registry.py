@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.common.registry import ACCEPT, origin_of, token_of, token_url
 from mlops_infra.mirror.homes import Homes, HttpAnswer, UnauthorizedError
 from mlops_infra.mirror.oci import Reference, RegistryStore, split_reference
 from mlops_infra.mirror.progress import MirrorError
-from mlops_infra.pod.common.registry import ACCEPT, origin_of, token_of, token_url
 
 __all__ = ["RegistryClient"]
 

@@ -21,11 +21,11 @@ from urllib.parse import unquote, urlsplit
 import httpx
 from packaging.utils import canonicalize_name
 
+from mlops_infra.common.tls import client_context
 from mlops_infra.mirror.download import download, staged
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
-from mlops_infra.pod.common.tls import client_context
-from mlops_infra.pod.common.uv_program import end_of
+from mlops_infra.pod.contract.downloads import end_of
 
 __all__ = ["Wheels", "pip_settings"]
 

@@ -10,8 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.common.files import replace_file
 from mlops_infra.errors import ConfigError
-from mlops_infra.files import replace_file
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.splice import with_value, without_value

@@ -9,7 +9,7 @@ from dataclasses import astuple
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.checks.kubelet import DEFAULT_EVICTION
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.pod.common.reserves import CHOSEN, EVICTION, LARGEST, MARGIN, UPLOADS, Reserves, Threshold
+from mlops_infra.pod.contract.reserves import CHOSEN, EVICTION, LARGEST, MARGIN, UPLOADS, Reserves, Threshold
 
 __all__ = [
     "IMAGE_DISK",

@@ -8,11 +8,11 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.core import Absent, ApiObject, Facts, Operation, OperationStatus
 from mlops_infra.kube.objects import Object
 from mlops_infra.operations.scripted import done, operation, pending, unknown
-from mlops_infra.pod.common.web import Json
-from mlops_infra.pod.serving.switching import ROLLING
+from mlops_infra.pod.contract.endpoints import ROLLING
 
 __all__ = ["ReplicaMove"]
 

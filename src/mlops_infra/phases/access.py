@@ -18,8 +18,7 @@ from mlops_infra.phases.earlier_operators import EarlierOperators
 from mlops_infra.phases.grant_bindings import ReadersOfNamespaces
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.phases.user_pods import user_pods_policy
-from mlops_infra.pod.common.contract import NOTES_MAP, SETTINGS_MAP
-from mlops_infra.pod.node_cache.weight_copies import OF_TEAMS
+from mlops_infra.pod.contract.names import NOTES_MAP, OF_TEAMS, SETTINGS_MAP
 from mlops_infra.resources import ApiObjects, Namespaces
 
 __all__ = [

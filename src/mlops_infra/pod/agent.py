@@ -19,26 +19,19 @@ from dataclasses import replace
 from pathlib import Path
 from threading import Thread
 
-from mlops_infra.pod.common.api import conditions
-from mlops_infra.pod.common.contract import ORDER_FILE, Needs, Order, Result, Rollout
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
-from mlops_infra.pod.common.job import (
-    DISK_REMEDY,
-    MEMORY_REMEDY,
-    SCHEDULE_TAG,
-    WAITS,
-    Job,
-    RunError,
-    StoppedError,
-    is_leaving,
-    state_of,
-)
-from mlops_infra.pod.common.load import STOPPED_AS_IDLE
+from mlops_infra.pod.common.job import DISK_REMEDY, MEMORY_REMEDY, Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, IDLE_TAG, Tracking, tags_of
 from mlops_infra.pod.common.wait_for_platform import Waiting
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import SCHEDULE_TAG, WAITS, conditions, is_leaving, state_of
+from mlops_infra.pod.contract.load import STOPPED_AS_IDLE
+from mlops_infra.pod.contract.names import ORDER_FILE
+from mlops_infra.pod.contract.order import Order, Result, Rollout
+from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explain_packages, last_output
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed

@@ -12,12 +12,12 @@ import sys
 import time
 from threading import Event
 
-from mlops_infra.pod.common.contract import OWN_LOGIN
 from mlops_infra.pod.common.environment import WORK
-from mlops_infra.pod.common.folders import DATA_VARIABLE, is_folder
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.contract.folders import DATA_VARIABLE, is_folder
+from mlops_infra.pod.contract.names import OWN_LOGIN
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
 from mlops_infra.pod.node_cache.folder_check import check_folders

@@ -19,14 +19,17 @@ from pathlib import Path
 from threading import Thread
 
 from mlops_infra.pod.common.background import repeat_in_background
-from mlops_infra.pod.common.contract import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT, Gateway
 from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.web import RequestError, request
+from mlops_infra.pod.contract import keys
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
+from mlops_infra.pod.contract.names import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT
+from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.node_cache import cache
-from mlops_infra.pod.serving import first_request, keys
+from mlops_infra.pod.serving import first_request
 from mlops_infra.pod.serving.archives import hold_unpacked
-from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
+from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.health import Health
 from mlops_infra.pod.serving.progress import EngineProgress, ModelProgress
 from mlops_infra.pod.serving.request_log import Ended, RequestLog

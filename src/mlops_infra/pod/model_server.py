@@ -19,9 +19,9 @@ from typing import NoReturn
 
 import uvicorn
 
-from mlops_infra.pod.common.contract import ServedModel
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.text import say
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference import model_predictor
 from mlops_infra.pod.inference.model_calls import Answer, Request
 from mlops_infra.pod.inference.model_predictor import Loaded, StartError

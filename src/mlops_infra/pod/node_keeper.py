@@ -17,10 +17,11 @@ from functools import partial
 from pathlib import Path
 from threading import Thread
 
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
-from mlops_infra.pod.common.text import size_text, some_of
 from mlops_infra.pod.common.tracking import PROOF_HEADER, Tracking
-from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.node_cache.cache_contents import Contents, Kind
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within, restore_reserve
 from mlops_infra.pod.watchdogs.reserve import ReserveWatch

@@ -10,9 +10,13 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import ORDER_FILE, RESULT, SCHEDULE_LOGIN, Order, Result, job_name_of
-from mlops_infra.pod.common.job import (
+from mlops_infra.pod.common.job import RunError, refuse_missing_images
+from mlops_infra.pod.common.text import say
+from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import (
     ID,
     IS_SEEN,
     PARENT,
@@ -20,16 +24,13 @@ from mlops_infra.pod.common.job import (
     SCHEDULE_TAG,
     STARTS,
     TIMED_OUT,
-    RunError,
     exit_code_of,
     has_ended,
-    refuse_missing_images,
     why_stopped_as_idle,
 )
-from mlops_infra.pod.common.store_needs import UnreadableNeedsError
-from mlops_infra.pod.common.text import say
-from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.contract.names import ORDER_FILE, RESULT, SCHEDULE_LOGIN, job_name_of
+from mlops_infra.pod.contract.order import Order, Result
+from mlops_infra.pod.contract.store_needs import UnreadableNeedsError
 from mlops_infra.pod.jobs.children import Launcher, recorded, stop_jobs, without_origin
 from mlops_infra.pod.jobs.images import ImageUnknownError
 from mlops_infra.pod.jobs.last_files import unsaved_runs

@@ -156,7 +156,7 @@ def download(url: str, login: Secret | None, deadline: float = DEADLINE) -> byte
     """Downloads a file without verifying its checksum. Raises OSError or ValueError."""
     import urllib.request  # every command imports the catalogue, and few fetch
 
-    from mlops_infra.pod.common.tls import client_context
+    from mlops_infra.common.tls import client_context
 
     request = urllib.request.Request(url)  # noqa: S310  (the model admits http(s) URLs only)
     if login:
@@ -169,7 +169,7 @@ def download(url: str, login: Secret | None, deadline: float = DEADLINE) -> byte
 def _download(item: Artifact, url: str, login: Secret | None, deadline: float) -> bytes:
     import urllib.error
 
-    from mlops_infra.pod.common.tls import CA_REMEDY, is_certificate_refused
+    from mlops_infra.common.tls import CA_REMEDY, is_certificate_refused
 
     brief = f"could not fetch {item.filename} of {item.name} {item.version}"
     try:

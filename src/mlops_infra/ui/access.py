@@ -14,8 +14,8 @@ from mlops_infra.app.access.listing import Register
 from mlops_infra.app.access.revoke import Revocation
 from mlops_infra.app.access.runs import stop_commands
 from mlops_infra.app.site.grant_record import Grant
-from mlops_infra.pod.common.run_login import TICKET
-from mlops_infra.ui.console import Style, table
+from mlops_infra.pod.contract.run_login import TICKET
+from mlops_infra.terminal.console import Style, table
 
 __all__ = [
     "client_shape",

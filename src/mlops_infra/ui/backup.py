@@ -9,9 +9,9 @@ from mlops_infra.app.backup.bundle import Manifest
 from mlops_infra.app.backup.create import NewBundle, StepTimer
 from mlops_infra.app.backup.listing import BackupList
 from mlops_infra.app.site.backup_keys import KeyState
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style, joined, table
-from mlops_infra.ui.errors import error_shape
+from mlops_infra.common.sizes import size_text
+from mlops_infra.terminal.console import Style, joined, table
+from mlops_infra.terminal.errors import error_shape
 from mlops_infra.ui.output import Output
 
 __all__ = [

@@ -8,10 +8,10 @@ from typing import Any
 from mlops_infra.app.backup.copies import CopyResult
 from mlops_infra.app.backup.prune import Pruned, Pruning, Retention
 from mlops_infra.app.backup.store import Stored
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style
-from mlops_infra.ui.errors import error_shape
+from mlops_infra.terminal.console import Style
+from mlops_infra.terminal.errors import error_shape
 
 __all__ = [
     "copies_shape",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.app.backup.drill import DrillResult
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 
 __all__ = ["drill_shape", "drill_text"]
 

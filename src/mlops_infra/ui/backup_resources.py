@@ -7,8 +7,8 @@ from typing import Any
 
 from mlops_infra.app.backup.resources import Difference, SaveResult
 from mlops_infra.app.restore.put_back import ObjectChanges, PutBackResult
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style, joined
+from mlops_infra.common.sizes import size_text
+from mlops_infra.terminal.console import Style, joined
 
 __all__ = [
     "changes_text",

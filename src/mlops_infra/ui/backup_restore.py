@@ -12,15 +12,15 @@ from mlops_infra.app.restore.restore import RestorePlan
 from mlops_infra.app.restore.run_restore import Restored, Uploaded
 from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.smoke.basic import SmokeResult
+from mlops_infra.common.sizes import size_text
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.text import size_text
+from mlops_infra.terminal.console import Style, joined
+from mlops_infra.terminal.errors import error_shape
 from mlops_infra.ui.access import rotate_command
 from mlops_infra.ui.backup import versions_text
-from mlops_infra.ui.console import Style, joined
 from mlops_infra.ui.doctor import diagnosis_text
-from mlops_infra.ui.errors import error_shape
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.report import results_text
 from mlops_infra.ui.smoke import smoke_shape, smoke_text

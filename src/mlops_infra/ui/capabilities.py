@@ -10,7 +10,7 @@ from mlops_infra.phases.addon.declaration import Addon
 
 if TYPE_CHECKING:
     from mlops_infra.app.platform import Platform
-    from mlops_infra.ui.console import Style
+    from mlops_infra.terminal.console import Style
 
 __all__ = ["DrillsBackup"]
 

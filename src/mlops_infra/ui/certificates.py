@@ -10,7 +10,7 @@ from mlops_infra.app.json_shapes import results_shape
 from mlops_infra.app.platform import Proposal
 from mlops_infra.errors import ExitCode
 from mlops_infra.phases.kubeadm.renewal import BEFORE_END
-from mlops_infra.ui.console import Style, joined, table
+from mlops_infra.terminal.console import Style, joined, table
 from mlops_infra.ui.plan import hosts_text, plan_text, problems_text
 from mlops_infra.ui.report import results_text
 from mlops_infra.ui.terminal import View, as_text

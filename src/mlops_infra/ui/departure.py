@@ -11,7 +11,7 @@ from mlops_infra.app.up import UpResult
 from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import overview_text, plan_text
 from mlops_infra.ui.report import results_text, unfinished_text

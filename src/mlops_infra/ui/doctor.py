@@ -11,7 +11,7 @@ from mlops_infra.app.doctor.fix import Repairs
 from mlops_infra.app.doctor.history import Comparison
 from mlops_infra.doctor.check import Check, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
-from mlops_infra.ui.console import Style, count_of, joined, lines_of, one_line
+from mlops_infra.terminal.console import Style, count_of, joined, lines_of, one_line
 
 __all__ = ["comparison_text", "diagnosis_text", "explanation_text", "repairs_text"]
 

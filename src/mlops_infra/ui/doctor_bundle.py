@@ -8,7 +8,7 @@ from typing import Any
 from mlops_infra.app.doctor.diagnose import diagnosis_shape
 from mlops_infra.app.doctor.support_bundle import Collected, SupportBundle
 from mlops_infra.doctor.diagnosis import Diagnosis
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.doctor import diagnosis_text
 from mlops_infra.ui.doctor_page import index_page
 

@@ -7,7 +7,7 @@ from datetime import datetime
 
 from mlops_infra.app.doctor.history import Comparison, StoredDiagnosis, compare
 from mlops_infra.doctor.diagnosis import Diagnosis
-from mlops_infra.ui.console import Style, one_line
+from mlops_infra.terminal.console import Style, one_line
 from mlops_infra.ui.doctor import diagnosis_text
 
 __all__ = ["DiagnosisWatch", "FindingLog", "watched_text"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from mlops_infra.core.foreign_work import ForeignWork
-from mlops_infra.ui.console import Style, one_line
+from mlops_infra.terminal.console import Style, one_line
 
 __all__ = ["foreign_work_lines"]
 

@@ -7,9 +7,9 @@ from typing import Any
 
 from mlops_infra.app.hosts import KeyState, Pinged, Ran, Shown
 from mlops_infra.errors import InfraError
+from mlops_infra.terminal.console import Style, columns, lines_of
+from mlops_infra.terminal.errors import compose, error_shape
 from mlops_infra.transport import Target
-from mlops_infra.ui.console import Style, columns, lines_of
-from mlops_infra.ui.errors import compose, error_shape
 
 __all__ = [
     "keys_shape",

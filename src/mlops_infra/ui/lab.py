@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from mlops_infra.core import Activity, Emit, Event, EventKind
 from mlops_infra.lab.host import HostStatus, Power
-from mlops_infra.ui.console import Style, style_for, write, write_json
+from mlops_infra.terminal.console import Style, style_for, write, write_json
 from mlops_infra.ui.mirror_progress import MirrorProgress
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from mlops_infra.app.json_shapes import results_shape
 from mlops_infra.app.nodes.maintenance import Maintained, MaintenancePlan
 from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.errors import ExitCode
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import plan_text
 from mlops_infra.ui.report import results_text, unfinished_text

@@ -7,7 +7,7 @@ from typing import Any, TextIO
 
 from mlops_infra.mirror import MirrorFacts, MirrorServer
 from mlops_infra.mirror.layout import MirrorLayout
-from mlops_infra.ui.console import style_for, write, write_json
+from mlops_infra.terminal.console import style_for, write, write_json
 
 __all__ = ["as_data", "settings", "show", "show_added", "show_served"]
 

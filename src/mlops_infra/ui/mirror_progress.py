@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable
 from typing import Any, TextIO
 
+from mlops_infra.common.sizes import size_text
 from mlops_infra.core import Activity
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import is_terminal, one_line, printable
-from mlops_infra.ui.redact import redact
+from mlops_infra.terminal.console import is_terminal, one_line, printable
+from mlops_infra.terminal.redact import redact
 
 __all__ = ["MirrorProgress"]
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.app.next_steps import MissingNames, NextSteps
 from mlops_infra.model.sections.ranges import is_address
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 
 __all__ = ["next_steps_shape", "next_steps_text"]
 

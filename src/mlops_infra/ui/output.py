@@ -8,8 +8,8 @@ from typing import Any, TextIO
 
 from mlops_infra.core import Secret
 from mlops_infra.errors import UsageError
-from mlops_infra.ui.console import Style, printable, style_for, write, write_json
-from mlops_infra.ui.redact import Redactor
+from mlops_infra.terminal.console import Style, printable, style_for, write, write_json
+from mlops_infra.terminal.redact import Redactor
 
 __all__ = ["Output"]
 

@@ -7,8 +7,8 @@ from typing import Any
 from mlops_infra.app.json_shapes import results_shape
 from mlops_infra.app.nodes.patch import Patched, PatchPlan
 from mlops_infra.core.foreign_work import foreign_work_shape
-from mlops_infra.ui.console import Style
-from mlops_infra.ui.errors import compose, error_shape
+from mlops_infra.terminal.console import Style
+from mlops_infra.terminal.errors import compose, error_shape
 from mlops_infra.ui.foreign_work import foreign_work_lines
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import plan_text

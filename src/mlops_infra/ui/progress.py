@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TextIO
 
 from mlops_infra.core import API, Event, EventKind, Outcome, Phase, StepId
-from mlops_infra.ui.console import Style, is_terminal, printable, style_for, write
-from mlops_infra.ui.redact import redact
+from mlops_infra.terminal.console import Style, is_terminal, printable, style_for, write
+from mlops_infra.terminal.redact import redact
 
 if TYPE_CHECKING:
     from types import TracebackType

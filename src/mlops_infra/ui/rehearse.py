@@ -7,8 +7,8 @@ from typing import Any
 from mlops_infra.app.restore.restore import RestorePlan
 from mlops_infra.app.upgrade.rehearse import Rehearsed
 from mlops_infra.errors import ExitCode
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.backup_restore import restore_views
-from mlops_infra.ui.console import Style
 from mlops_infra.ui.terminal import View, as_text, silent
 from mlops_infra.ui.timeline import duration
 from mlops_infra.ui.upgrade import upgrade_views, upgraded_shape

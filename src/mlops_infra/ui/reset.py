@@ -7,10 +7,10 @@ from typing import Any
 from mlops_infra.app.backup.create import NewBundle
 from mlops_infra.app.json_shapes import results_shape
 from mlops_infra.app.nodes.reset import ResetDone, ResetPlan
+from mlops_infra.common.sizes import size_text
 from mlops_infra.core.foreign_work import foreign_work_shape
 from mlops_infra.errors import ExitCode
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style, joined
+from mlops_infra.terminal.console import Style, joined
 from mlops_infra.ui.foreign_work import foreign_work_lines
 from mlops_infra.ui.plan import hosts_text
 from mlops_infra.ui.report import results_text, unfinished_text

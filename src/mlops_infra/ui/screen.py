@@ -7,7 +7,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TextIO
 
-from mlops_infra.ui.console import control, is_terminal, write
+from mlops_infra.terminal.console import control, is_terminal, write
 
 __all__ = ["Screen"]
 

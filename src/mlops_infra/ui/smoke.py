@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.basic_checks import Result, SmokeCheck
-from mlops_infra.ui.console import Style, joined
+from mlops_infra.terminal.console import Style, joined
 
 __all__ = ["smoke_shape", "smoke_text"]
 

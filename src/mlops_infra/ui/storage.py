@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.app.storage import StorageState
-from mlops_infra.ui.console import Style, table
+from mlops_infra.terminal.console import Style, table
 
 __all__ = ["state_shape", "state_text"]
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.app.logs.from_hosts import Line, is_part
 from mlops_infra.app.report.events import EventGroup
-from mlops_infra.ui.console import Style, joined, lines_of
+from mlops_infra.terminal.console import Style, joined, lines_of
 
 __all__ = ["events_text", "line_text", "lines_shape", "no_lines_text"]
 

@@ -10,8 +10,8 @@ from typing import Any
 from mlops_infra.app.foreign_losses import Loss
 from mlops_infra.core import Emit, Phase, Secret
 from mlops_infra.errors import Declined, InfraError, UsageError
-from mlops_infra.ui.console import Style
-from mlops_infra.ui.errors import show as show_error
+from mlops_infra.terminal.console import Style
+from mlops_infra.terminal.errors import show as show_error
 from mlops_infra.ui.output import Output
 
 __all__ = ["Terminal", "View", "as_note", "as_text", "silent"]

@@ -8,7 +8,7 @@ from itertools import groupby
 
 from mlops_infra.app.site.runs import PastRun
 from mlops_infra.app.site.timeline import Span
-from mlops_infra.ui.console import Style, columns
+from mlops_infra.terminal.console import Style, columns
 
 __all__ = ["duration", "longest_text", "timeline_page", "timeline_text"]
 

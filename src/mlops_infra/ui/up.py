@@ -14,7 +14,7 @@ from mlops_infra.app.up import Converged, UpResult
 from mlops_infra.core import Outcome
 from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.ui.errors import error_shape
+from mlops_infra.terminal.errors import error_shape
 from mlops_infra.ui.next_steps import next_steps_shape
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import overview_text, plan_text, problems_text, question_text, summary

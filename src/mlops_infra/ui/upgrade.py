@@ -12,13 +12,13 @@ from mlops_infra.app.up import Converged
 from mlops_infra.app.upgrade.apply import Upgraded
 from mlops_infra.app.upgrade.plan import UpgradePlan
 from mlops_infra.app.upgrade.state import UpgradeState
+from mlops_infra.common.sizes import size_text
 from mlops_infra.core.foreign_work import foreign_work_shape
 from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style, joined
-from mlops_infra.ui.errors import error_shape
+from mlops_infra.terminal.console import Style, joined
+from mlops_infra.terminal.errors import error_shape
 from mlops_infra.ui.foreign_work import foreign_work_lines
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import hosts_text, overview_text, plan_text

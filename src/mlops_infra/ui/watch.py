@@ -8,7 +8,7 @@ from typing import NoReturn
 
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.errors import InfraError
-from mlops_infra.ui.errors import compose
+from mlops_infra.terminal.errors import compose
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.screen import Screen
 

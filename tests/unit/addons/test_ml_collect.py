@@ -21,9 +21,9 @@ from mlops_infra.addons.ml.programs.server.unused import (
 )
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS
-from mlops_infra.pod.common.job import ID, SCHEDULE
-from mlops_infra.pod.common.store_needs import Need, read_needs
+from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS
+from mlops_infra.pod.contract.jobs import ID, SCHEDULE
+from mlops_infra.pod.contract.store_needs import Need, read_needs
 from mlops_infra.pod.serving.switching import STORED
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
 

@@ -17,7 +17,7 @@ from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts, ReadText
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.backup import DUMP_RECIPIENTS
-from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.pod.contract.store_needs import Need
 
 COLLEAGUE = "age12rv93cyctmx87czp32hse3dttpl59sjhp2yyp9dfarx2e58k23wqhtk995"
 CONFIG = """\

@@ -13,7 +13,7 @@ from mlops_infra.addons.ml.programs.server.removal import remove
 from mlops_infra.addons.ml.programs.server.run_files import Workspace
 from mlops_infra.addons.ml.programs.server.shared_packs import delete_except_lent, real_path
 from mlops_infra.addons.ml.programs.server.unused_packs import collect_packs
-from mlops_infra.pod.common.store_needs import run_in
+from mlops_infra.pod.contract.store_needs import run_in
 from mlops_infra.pod.snapshots.history import borrowed_to_bytes
 from mlops_infra.pod.snapshots.packs import digest_of
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry, FormatError, Piece, Snapshot

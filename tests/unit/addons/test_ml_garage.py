@@ -36,9 +36,9 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
-from mlops_infra.pod.common.reserves import Reserves
 from mlops_infra.pod.common.s3 import Bucket
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.reserves import Reserves
 from mlops_infra.pod.snapshots.generations import list_name
 from mlops_infra.pod.snapshots.snapshot import Snapshot, packs_name
 from mlops_infra.render import render

@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 from mlflow_programs import RUN, MemoryS3
 from mlops_infra.addons.ml.programs.server import outputs_tree, outputs_view
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
-from mlops_infra.pod.common.shipping import Programs
+from mlops_infra.pod.shipping import Programs
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, Piece, Snapshot, Stored, own_name, stored_name
 from shipped import mounted
 

@@ -24,10 +24,11 @@ from mlops_infra.addons.ml.status import MlState, Volume, full_disks
 from mlops_infra.addons.ml.view import state_text
 from mlops_infra.client.base.failures import explained
 from mlops_infra.model.sections.ml import GARAGE
-from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, obstacle
-from mlops_infra.pod.common.store_room import StoreRoom
+from mlops_infra.pod.common.notes import obstacle
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.ui.console import Style
+from mlops_infra.pod.contract.notes import QUOTA_IS_USED_UP
+from mlops_infra.pod.contract.store_room import StoreRoom
+from mlops_infra.terminal.console import Style
 
 RUN = "workspaces/vision/1/a/artifacts"
 TEAM = {"bucket": 100, "quota": 1000, "counts_artifacts": True}

@@ -27,7 +27,7 @@ from mlops_infra.core import Plan, Secret
 from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 
 OBJECTS = frozenset({"model", "layer"})
 PERSON = SimpleNamespace(note=lambda _: None)

@@ -25,7 +25,7 @@ from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.queue import kueue
 from mlops_infra.core import Secret
 from mlops_infra.phases.context import LoggingInputs, MonitoringInputs, PhaseContext
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 from mlops_infra.pod.common.metrics import QuietHandler
 from mlops_infra.pod.common.web import RequestError, Server, request
 from shipped import write_volume
@@ -42,7 +42,7 @@ CONTAINERS = {
 }
 """The container with a program of ours, by the name of its Deployment."""
 PURE = re.compile(
-    r"mlops_infra\.(addons\.\w+\.programs\..*|pod\..*|(.*\.)?__init__\.py"
+    r"mlops_infra\.(addons\.\w+\.programs\..*|(pod|common)\..*|(.*\.)?__init__\.py"
     r"|kube\.(objects|fit|cards|giving_way|guarantees)\.py|core\.left_out\.py)"
 )
 IN_MLFLOW = {"boto3", "botocore", "mlflow", "sqlalchemy", "starlette", "uvicorn"}

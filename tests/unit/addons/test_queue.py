@@ -18,7 +18,7 @@ from mlops_infra.errors import UnreachableError
 from mlops_infra.kube.node import NODES
 from mlops_infra.kube.pod import PODS
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 
 GPU, HOST = "nvidia.com/gpu", "kubernetes.io/hostname"
 NOTES = {"kueue.x-k8s.io/podset-unconstrained-topology": "true", "kueue.x-k8s.io/workload": "job-train-1"}

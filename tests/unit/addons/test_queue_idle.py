@@ -6,9 +6,9 @@ import pytest
 
 from mlops_infra.addons.queue.programs import exporters
 from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
-from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT
-from mlops_infra.pod.common.load import LOAD, STOPPED_AS_IDLE, Load
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.load import LOAD, STOPPED_AS_IDLE, Load
+from mlops_infra.pod.contract.names import LAUNCH_ACCOUNT
 from queue_objects import ON_B, ONLY_B, SETTINGS, StandInApi, job, pod, split
 
 NOW = 1_800_000_000

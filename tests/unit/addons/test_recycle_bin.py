@@ -3,7 +3,7 @@
 import pytest
 
 from mlops_infra.addons.ml.programs.server.recycle_bin import EXPERIMENTS, MODELS, RUNS, Record, going_records
-from mlops_infra.pod.common.model_sources import names_in, runs_with_results_in
+from mlops_infra.pod.contract.model_sources import names_in, runs_with_results_in
 
 RUN, MODEL, OTHER = "a" * 32, "m-" + "b" * 32, "m-" + "c" * 32
 PROXY = "https://mlflow.example.test/api/2.0/mlflow-artifacts/artifacts"

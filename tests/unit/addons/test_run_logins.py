@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from mlops_infra.addons.ml.programs.keeper import logins, run_logins
-from mlops_infra.pod.common.run_login import TICKET, USER, derived_login
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.run_login import TICKET, USER, derived_login
 
 SETTINGS = {"teams": ["vision", "speech"], "watchers": ["runs"], "garage": {}, "buckets": [], "logins": ["mlflow"]}
 ADA = logins.Grant("0000000a", "9000000000", "operator", "ada+vision+0000000a", "secret", "hash", "GK1", "k", "vision")

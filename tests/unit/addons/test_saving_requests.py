@@ -12,8 +12,8 @@ from mlops_infra.addons.ml.programs.server.saving_requests import (
     run_to_prove,
 )
 from mlops_infra.pod.common.direct_transfers import UPLOAD_ROUTE
-from mlops_infra.pod.common.store_room import ROOM_ROUTE
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.contract.store_room import ROOM_ROUTE
 
 FILES = "/api/2.0/mlflow-artifacts/artifacts"
 ID = "a" * 32

@@ -27,9 +27,9 @@ from mlops_infra.phases.access import VIEWER, team_record, team_record_probe, te
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL, EarlierOperators
 from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_pods import POLICY, user_pods_policy
-from mlops_infra.pod.common import contract
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS, SERVES
-from mlops_infra.pod.common.store_needs import need_of_deployment
+from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS, SERVES
+from mlops_infra.pod.contract.names import ABOUT, ORDER, SERVING_LOGIN
+from mlops_infra.pod.contract.store_needs import need_of_deployment
 from mlops_infra.pod.serving.switching import STORED
 from mlops_infra.resources import ENFORCE
 
@@ -51,13 +51,13 @@ def endpoint(namespace, name="wine", serves="models:/wine@champion", kind="serve
 
 
 def schedule(namespace, name, person):
-    template = {"metadata": {"annotations": {contract.ORDER: json.dumps({"person": person})}}}
+    template = {"metadata": {"annotations": {ORDER: json.dumps({"person": person})}}}
     return item(namespace, name, {"mlops/schedule": name}, spec={"jobTemplate": {"spec": {"template": template}}})
 
 
 def refused(namespace, was_team, deployments, schedules=(), runs=(), severity="refuse"):
     inventories = {
-        "mlops-infra-workbench": f"v1 Secret {namespace}/{contract.SERVING_LOGIN}",
+        "mlops-infra-workbench": f"v1 Secret {namespace}/{SERVING_LOGIN}",
         "mlops-infra-access": f"{ROLE.api_version} ClusterRole /{team_role(namespace)}" if was_team else "",
     }
     answers = {ENDPOINTS: deployments, guards.SCHEDULES: schedules, guards.RUNS: runs}
@@ -152,7 +152,7 @@ def test_an_endpoint_without_its_archive_gets_the_command_that_mends_it(present,
 
 @pytest.mark.parametrize("has_them", [True, False])
 def test_a_restore_names_the_endpoints_schedules_and_runs_whose_files_the_dump_lacks(has_them):
-    pod = {"metadata": {"annotations": {contract.ORDER: json.dumps({"artifacts": f"1/{'a' * 32}/artifacts"})}}}
+    pod = {"metadata": {"annotations": {ORDER: json.dumps({"artifacts": f"1/{'a' * 32}/artifacts"})}}}
     nightly = item(
         "vision", "nightly", {"mlops/schedule": "nightly"}, spec={"jobTemplate": {"spec": {"template": pod}}}
     )
@@ -215,7 +215,7 @@ def test_an_endpoint_that_does_not_get_ready_goes_back_and_lets_the_rotation_go_
 
 def test_the_leftovers_of_a_leaver():
     def run(id_, person, **status):
-        return item("vision", id_, {"mlops/id": id_}, {contract.ABOUT: json.dumps({"person": person})}, status=status)
+        return item("vision", id_, {"mlops/id": id_}, {ABOUT: json.dumps({"person": person})}, status=status)
 
     listed = {
         "jobs": (
@@ -228,7 +228,7 @@ def test_the_leftovers_of_a_leaver():
         "secrets": (
             item("vision", "serve-wine", {ENDPOINT: "wine"}),
             item("speech", "serve-chat", {ENDPOINT: "chat"}),
-            item("vision", contract.SERVING_LOGIN),
+            item("vision", SERVING_LOGIN),
         ),
         "rolebindings": (
             item("vision", "ci", subjects=[{"kind": "ServiceAccount", "name": "ci"}]),

@@ -9,7 +9,7 @@ from mlops_infra.addons.workbench.rotation_view import rotated_shape, rotated_te
 from mlops_infra.app.restore import endpoint_callers
 from mlops_infra.client.serving import endpoint_keys
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.serving.keys import fingerprint
+from mlops_infra.pod.contract.keys import fingerprint
 from mlops_infra.ui import backup_restore
 
 STYLE = SimpleNamespace(warn=str)

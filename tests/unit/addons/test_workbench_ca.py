@@ -8,7 +8,8 @@ from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.workbench.addon import ADDON as WORKBENCH
 from mlops_infra.core import Secret
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.pod.common.contract import SETTINGS_FILE, SETTINGS_MAP, SITE_FOLDER, Settings
+from mlops_infra.pod.contract.names import SETTINGS_FILE, SETTINGS_MAP, SITE_FOLDER
+from mlops_infra.pod.contract.settings import Settings
 
 
 def test_wget_trusts_the_ca_of_the_site(tmp_path):

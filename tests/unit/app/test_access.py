@@ -44,12 +44,12 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import Declined, InfraError, UnreachableError, UsageError
 from mlops_infra.kube.objects import Object
 from mlops_infra.render import parse_documents
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.platform import FakePlatform, FakeWire
 from mlops_infra.transport.errors import Refused, TruncatedAnswer
 from mlops_infra.transport.session import Reply
 from mlops_infra.ui.access import granted_shape, granted_text, register_shape, register_text, revoked_text
-from mlops_infra.ui.console import Style
 
 NOW = datetime(2026, 11, 23, 12, 0, tzinfo=UTC)
 

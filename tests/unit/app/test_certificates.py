@@ -14,8 +14,8 @@ from mlops_infra.core import CommandFact, Facts, HostProblem, OperationState
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import ExitCode
 from mlops_infra.phases.kubeadm.renewal import restart_phases, restart_probes
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.certificates import state_shape, state_text
-from mlops_infra.ui.console import Style
 from reference_platform import reference_cluster
 
 NOW = datetime(2026, 12, 1, 12, tzinfo=UTC)

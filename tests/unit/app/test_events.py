@@ -11,7 +11,7 @@ import pytest
 from mlops_infra.app.report.events import EVENTS, events_shape, fold, watch
 from mlops_infra.core import Facts
 from mlops_infra.errors import InfraError
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.stream import events_text
 
 NOW = datetime(2026, 11, 23, 12, 10, tzinfo=UTC)

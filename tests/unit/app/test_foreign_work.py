@@ -19,8 +19,8 @@ from mlops_infra.operations.patch import Updates
 from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe
 from mlops_infra.resources import File, Packages, PendingHandlers, UnitState, daemon_reload, restart_unit
 from mlops_infra.resources.pending import PENDING, pending_name
-from mlops_infra.ui.console import Style
-from mlops_infra.ui.errors import compose
+from mlops_infra.terminal.console import Style
+from mlops_infra.terminal.errors import compose
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.terminal import Terminal, silent
 

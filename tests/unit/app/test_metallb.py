@@ -29,7 +29,7 @@ from mlops_infra.addons.metallb.view import change_text, state_shape, state_text
 from mlops_infra.core import ABSENT, API, Change, CommandFact, Facts, Kind, Plan, PlannedStep, StepId, Unknown
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.load import load_cluster
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 
 FILE = """\
 name: site

@@ -15,7 +15,7 @@ from mlops_infra.kube.ingress_service import INGRESS_LB
 from mlops_infra.model.load import load_text
 from mlops_infra.model.site import Site
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.next_steps import next_steps_shape, next_steps_text
 from reference_platform import pinned_text
 

@@ -11,7 +11,7 @@ from mlops_infra.core import CommandFact
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.node import UPGRADE
 from mlops_infra.operations.patch import Updates
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.patch import _patched_text
 
 SIX = CONFIG.replace(

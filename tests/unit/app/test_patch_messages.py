@@ -11,7 +11,7 @@ from mlops_infra.app.nodes import patch
 from mlops_infra.app.nodes.patch import Patch, PatchPlan
 from mlops_infra.engine.run import Engine
 from mlops_infra.errors import ExitCode
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.patch import _patched_text, patch_views
 from mlops_infra.ui.terminal import Terminal

@@ -23,9 +23,9 @@ from mlops_infra.app.upgrade.rehearse import Rehearsed, path_from
 from mlops_infra.cli import main as cli
 from mlops_infra.errors import ExitCode, UsageError
 from mlops_infra.model.load import load_cluster
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing import FakeTransport
 from mlops_infra.transport.session import Reply
-from mlops_infra.ui.console import Style
 from mlops_infra.ui.rehearse import rehearsed_text
 
 BACKUP = """\
@@ -103,7 +103,7 @@ def test_workloads_are_awaited_until_nothing_changes(monkeypatch: pytest.MonkeyP
     def sleep(seconds: float) -> None:
         now[0] += seconds
 
-    monkeypatch.setattr("mlops_infra.app.wait.time", SimpleNamespace(monotonic=lambda: now[0], sleep=sleep))
+    monkeypatch.setattr("mlops_infra.common.waiting.time", SimpleNamespace(monotonic=lambda: now[0], sleep=sleep))
 
     def platform() -> Any:
         left = iter(looks)

@@ -11,7 +11,7 @@ from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.notes import notes_of
 from mlops_infra.core import Plan
 from mlops_infra.engine.observation import Observation
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.plan import plan_text
 from mlops_infra.ui.report import status_text
 from reference_platform import pinned_text

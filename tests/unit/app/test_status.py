@@ -22,7 +22,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.monitoring import Monitoring
 from mlops_infra.model.site import Site
 from mlops_infra.phases.foreign_work import foreign_work_probe
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.report import status_text
 from reference_platform import reference_cluster
 

@@ -29,11 +29,11 @@ from mlops_infra.app.volumes.restore import RestoreVolume
 from mlops_infra.app.volumes.save import save_volumes
 from mlops_infra.core import UNKNOWN, ApiList, Facts
 from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing.platform import _FakeSession
 from mlops_infra.transport import Reply
 from mlops_infra.transport.errors import LinkLost
 from mlops_infra.ui.backup_restore import _grant_lines
-from mlops_infra.ui.console import Style
 from mlops_infra.ui.volumes import saved_shape, saved_text
 
 VAULT = """\

@@ -24,7 +24,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.node import NODES, UPGRADE
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.upgrade import _upgraded_text, state_text, upgrade_plan_text
 from reference_platform import runs_as_reference
 

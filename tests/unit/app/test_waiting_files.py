@@ -14,8 +14,8 @@ from mlops_infra.core import UNKNOWN, CommandFact, Facts
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.phases.addon.waiting_files import FOLDERS, NOTES, on_disk
-from mlops_infra.pod.common.contract import NOTES_MAP, SERVING_LOGIN
-from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, Note, Origin
+from mlops_infra.pod.contract.names import NOTES_MAP, SERVING_LOGIN
+from mlops_infra.pod.contract.notes import QUOTA_IS_USED_UP, Note, Origin
 
 FOLDER = f"{RUN_FOLDERS}/apps/run-a1-0"
 

@@ -16,7 +16,6 @@ from types import SimpleNamespace
 
 from kubeadm_manifests import manifest
 from mlops_infra.addons.gpu.driver import RELEASE_HOLDS
-from mlops_infra.app import wait
 from mlops_infra.app.change import change
 from mlops_infra.app.nodes.maintenance import EndMaintenance, StartMaintenance
 from mlops_infra.app.nodes.patch import Patch
@@ -29,6 +28,7 @@ from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.app.up import Converge
 from mlops_infra.app.upgrade.apply import Upgrade
+from mlops_infra.common import waiting as wait
 from mlops_infra.core import (
     ABSENT,
     API,

@@ -34,13 +34,13 @@ from mlops_infra.model.site import Site
 from mlops_infra.operations.restore import STATE, Restore
 from mlops_infra.phases.foreign_work import foreign_work_probe
 from mlops_infra.phases.record import VALUES_COPY
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.transport import FakeSession, local_shell
 from mlops_infra.transport.errors import TimedOut
 from mlops_infra.transport.session import Reply
 from mlops_infra.transport.target import Target
 from mlops_infra.ui.backup_restore import restore_plan_text
-from mlops_infra.ui.console import Style
 
 WORKERS = "  workers:\n    - {name: w1, address: 10.0.0.11}\n    - {name: w2, address: 10.0.0.12}\n"
 WHOLE = f"answered yes\nkubelet yes\nca {CA}\nkey yes\nmanifest yes\ndata yes\n"

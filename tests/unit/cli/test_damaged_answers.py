@@ -106,7 +106,7 @@ def test_no_answer_ends_in_a_traceback(damage: str, tmp_path: Path, monkeypatch:
         bugs.append(f"{line}: {type(error).__name__}: {error}")
         return real(error)
 
-    from mlops_infra.ui import errors
+    from mlops_infra.terminal import errors
 
     real = errors.unexpected
     monkeypatch.setattr(errors, "unexpected", unexpected)

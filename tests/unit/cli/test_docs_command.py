@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.cli.main import run
-from mlops_infra.render.manual import MERGED_PAGES, find_page
+from mlops_infra.terminal.manual_pages import MERGED_PAGES, find_page
 
 ROOT = Path(__file__).parents[3]
 

@@ -28,7 +28,7 @@ from mlops_infra.phases.host import runtime
 from mlops_infra.phases.kubeadm import certificates, control_plane, workers
 from mlops_infra.phases.lb import phase as lb
 from mlops_infra.phases.preflight.checks import PreflightFinding
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.report import results_text
 from reference_platform import reference_cluster
 

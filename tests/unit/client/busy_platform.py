@@ -20,13 +20,14 @@ from mlops_infra.client.base.session import ForbiddenError
 from mlops_infra.client.page.app import create_app
 from mlops_infra.client.page.server import listen, server_for
 from mlops_infra.kube.cards import Card, Holder
-from mlops_infra.pod.common import contract
-from mlops_infra.pod.common.contract import Identity, Order, Recipe, Result, Sweep
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS, SERVES
-from mlops_infra.pod.common.job import ID, PARENT_TAG, SCHEDULE, STARTS, WAITS
-from mlops_infra.pod.common.load import LOAD, GpuLoad, Load
-from mlops_infra.pod.common.programs_release import PROGRAMS, RELEASE
 from mlops_infra.pod.common.tracking import LOG_PART, log_name, tags_of
+from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS, SERVES
+from mlops_infra.pod.contract.jobs import ID, PARENT_TAG, SCHEDULE, STARTS, WAITS
+from mlops_infra.pod.contract.load import LOAD, GpuLoad, Load
+from mlops_infra.pod.contract.names import ORDER, RESULT, SETTINGS_FILE, SETTINGS_MAP
+from mlops_infra.pod.contract.order import Identity, Order, Result
+from mlops_infra.pod.contract.programs_release import PROGRAMS, RELEASE
+from mlops_infra.pod.contract.recipe import Recipe, Sweep
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import derived_id, record
 from mlops_infra.pod.serving.switching import VERSION
@@ -157,7 +158,7 @@ class BusyPlatform:
         self.boards = {"mlops-queue": self.board, "mlops-usage": {}}
         self.settings = replace(SETTINGS, has_queue=True)
         self._random = random.Random(1)
-        self._put("configmaps", contract.SETTINGS_MAP, data={contract.SETTINGS_FILE: self.settings.to_json()})
+        self._put("configmaps", SETTINGS_MAP, data={SETTINGS_FILE: self.settings.to_json()})
         self.session = RoleSession(self)
 
     def _put(self, kind, name, labels=None, annotations=None, age=0, **parts):
@@ -187,7 +188,7 @@ class BusyPlatform:
         job["status"] = {"ready": int(not waits)}
         self.kubernetes[f"jobs/{order.job_name}"] = job
         if result:
-            job["metadata"]["annotations"][contract.RESULT] = result.to_json()
+            job["metadata"]["annotations"][RESULT] = result.to_json()
         elif waits:
             job["metadata"]["annotations"][WAITS] = waits
         if order.recipe.gpus and not result:
@@ -258,10 +259,10 @@ class BusyPlatform:
 
     def add_schedule(self, name, every, result, *, is_paused=False):
         order = {"person": "bob", "tags": {"mlops.command": f"sh {name}.sh"}}
-        template = {"metadata": {"labels": {PROGRAMS: RELEASE}, "annotations": {contract.ORDER: json.dumps(order)}}}
+        template = {"metadata": {"labels": {PROGRAMS: RELEASE}, "annotations": {ORDER: json.dumps(order)}}}
         spec = {"schedule": every, "timeZone": "Europe/Berlin", "suspend": is_paused}
         self._put("cronjobs", name, {SCHEDULE: name}, spec=spec | {"jobTemplate": {"spec": {"template": template}}})
-        self._put("jobs", f"start-{name}", {STARTS: name}, {contract.RESULT: result.to_json()}, 30_000, status={})
+        self._put("jobs", f"start-{name}", {STARTS: name}, {RESULT: result.to_json()}, 30_000, status={})
 
     def fill(self, ended=130):
         """Adds a day's work. `training` is a run of Ada's with a log, metrics and files."""

@@ -18,8 +18,8 @@ from mlops_infra.client.api import EndpointOptions, Options
 from mlops_infra.client.base.gpu_types import GpuType
 from mlops_infra.client.serving.language_models import engine_for
 from mlops_infra.client.serving.model_files import model_files
+from mlops_infra.common.tls import client_context
 from mlops_infra.mirror import hub as mirror
-from mlops_infra.pod.common.tls import client_context
 
 COMMIT = "c" * 40
 GIB = 2**30

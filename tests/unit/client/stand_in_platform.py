@@ -19,13 +19,14 @@ from stand_in_store import StandInStore
 
 from mlops_infra.client.base.login import Login
 from mlops_infra.client.base.session import ExistsError, Session
+from mlops_infra.common.image_name import ImageName
 from mlops_infra.pod import agent
-from mlops_infra.pod.common import contract
-from mlops_infra.pod.common.contract import Inside, Order, Settings
-from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.job import ID
 from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID
+from mlops_infra.pod.contract.names import INSIDE, NOTES_MAP, ORDER, SETTINGS_FILE, SETTINGS_MAP
+from mlops_infra.pod.contract.order import Inside, Order
+from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.jobs.images import LOOKS_UP
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.jobs.variables import texts_of
@@ -250,15 +251,15 @@ class StandInPlatform:
         self._folder, self._monkeypatch, self._numbers = folder, monkeypatch, count(1)
         self.login = Login("ada", "test", "apps", "2999-01-01T00:00:00+00:00", VARIABLES)
         self.tell(SETTINGS.to_json())
-        self.kubernetes("POST", "configmaps", manifest("ConfigMap", contract.NOTES_MAP, data={}))
+        self.kubernetes("POST", "configmaps", manifest("ConfigMap", NOTES_MAP, data={}))
         room = {"cpu": "8", "memory": "32Gi", "pods": "100", "nvidia.com/gpu": "2"}
         status = {"allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]}
         self.kubernetes("POST", "nodes", manifest("Node", "worker", spec={}, status=status))
 
     def tell(self, settings):
         """Stores the text of the namespace's settings."""
-        config_map = manifest("ConfigMap", contract.SETTINGS_MAP, data={contract.SETTINGS_FILE: settings})
-        self.kubernetes[f"configmaps/{contract.SETTINGS_MAP}"] = config_map
+        config_map = manifest("ConfigMap", SETTINGS_MAP, data={SETTINGS_FILE: settings})
+        self.kubernetes[f"configmaps/{SETTINGS_MAP}"] = config_map
 
     def session(self):
         return StandInSession(self.login, self.kubernetes, self.mlflow)
@@ -280,7 +281,7 @@ class StandInPlatform:
                 if key.startswith("MLOPS_ENV_"):
                     patch.setenv(key, value)
             program = agent.Program(agent.CONTROL)
-            self.agent = agent.Agent(Order.from_json(pod["metadata"]["annotations"][contract.ORDER]), program)
+            self.agent = agent.Agent(Order.from_json(pod["metadata"]["annotations"][ORDER]), program)
             log = self.agent.log
             add = log.add
             patch.setattr(log, "add", lambda text: (add(text), on_output(self.agent, text)))
@@ -301,8 +302,8 @@ class StandInPlatform:
 
     def _enter_pod(self, patch, name, work):
         work.mkdir(parents=True)
-        told = self.kubernetes[f"configmaps/{contract.SETTINGS_MAP}"]["data"][contract.SETTINGS_FILE]
-        patch.setattr(agent, "site_settings", lambda: contract.Settings.from_json(told))
+        told = self.kubernetes[f"configmaps/{SETTINGS_MAP}"]["data"][SETTINGS_FILE]
+        patch.setattr(agent, "site_settings", lambda: Settings.from_json(told))
         node_cache = self._folder / "cache"
         for module_name, module in list(sys.modules.items()):
             if not module_name.startswith("mlops_infra.pod."):
@@ -342,5 +343,5 @@ def stored_recipe(platform, run):
 def enter(monkeypatch, outer, home, schedule=""):
     """Makes this process a new pod of a run."""
     about = {"team": "", "schedule": schedule, "mlflow_url": "https://mlflow.ml.test", "has_own_store": False}
-    monkeypatch.setenv(contract.INSIDE, Inside(id=outer.id, person="ada", artifacts=outer.artifacts, **about).to_json())
+    monkeypatch.setenv(INSIDE, Inside(id=outer.id, person="ada", artifacts=outer.artifacts, **about).to_json())
     monkeypatch.setenv("MLOPS_HOME", str(home))

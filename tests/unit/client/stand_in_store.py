@@ -11,11 +11,12 @@ from types import SimpleNamespace
 from urllib.parse import urlencode
 
 from mlops_infra.addons.ml.programs.server.saving_requests import TAG_ROUTE, UPDATE_ROUTE, is_for_saving, run_to_prove
-from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, Recipe
-from mlops_infra.pod.common.notes import Origin, obstacle
+from mlops_infra.pod.common.notes import obstacle
 from mlops_infra.pod.common.open_files import accesses_in
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import Origin
+from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Recipe
 from mlops_infra.pod.saving.copying import Copier
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError
 from mlops_infra.pod.saving.left_spools import LeftSpools

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.install import advice
 from mlops_infra.pod.install.advice import Advice, explain_failure, last_output
 

@@ -12,7 +12,8 @@ from mlops_infra.kube.fit import requests_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.kube.sizes import default_run_requests
 from mlops_infra.phases.preflight.demand import allocatable, platform_demands
-from mlops_infra.pod.common.contract import ORDER, SETTINGS_MAP, Order
+from mlops_infra.pod.contract.names import ORDER, SETTINGS_MAP
+from mlops_infra.pod.contract.order import Order
 from mlops_infra.resources import ApiObjects
 from small_platform import SERVER, machine, one_server, phases_of
 

@@ -10,9 +10,10 @@ from stand_in_platform import VARIABLES
 from stand_in_store import ARTIFACTS
 
 from mlops_infra.pod.common.direct_transfers import DOWNLOAD_ROUTE, UPLOAD_ROUTE
-from mlops_infra.pod.common.notes import STORE_IS_FULL, obstacle
+from mlops_infra.pod.common.notes import obstacle
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import STORE_IS_FULL
 
 PACK = f"{ARTIFACTS}/snapshots/packs-0/{'0' * 64}"
 CONTENT = b"x" * 2**20

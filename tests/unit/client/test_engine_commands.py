@@ -9,7 +9,7 @@ from stand_in_hub import EIGHT_L4, GIB, MODEL, engine_of, gguf, safetensors, sta
 from mlops_infra.client.api import InfraError
 from mlops_infra.client.serving.engine_words import values_of
 from mlops_infra.client.serving.model_names import with_names
-from mlops_infra.pod.common.endpoint_labels import SERVES
+from mlops_infra.pod.contract.endpoints import SERVES
 from mlops_infra.pod.serving.content import CONTENT
 
 LLAMA_8B = {

@@ -9,7 +9,7 @@ import pytest
 from stand_in_store import ARTIFACTS, FULL, keep
 
 from mlops_infra.client.project.env_files import EnvFiles
-from mlops_infra.pod.common.contract import Earlier, Recipe
+from mlops_infra.pod.contract.recipe import Earlier, Recipe
 from mlops_infra.pod.saving import withheld
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.history import last_snapshots

@@ -13,8 +13,8 @@ from test_releases import DEPLOYMENT, SHOP, _gateways  # noqa: F401
 from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.runs import images
 from mlops_infra.pod import starter
-from mlops_infra.pod.common.short_disk import SHORT_DISK
 from mlops_infra.pod.common.tracking import tags_of
+from mlops_infra.pod.contract.short_disk import SHORT_DISK
 from mlops_infra.pod.jobs.images import LOOKS_UP
 from mlops_infra.pod.jobs.objects import manifest
 

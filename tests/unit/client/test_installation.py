@@ -15,9 +15,9 @@ import pytest
 
 from mlops_infra.mirror import httpd
 from mlops_infra.pod.common import environment
-from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.uv_program import Uv, UvError
+from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.install.builds import Installer, settings_of_builds
 from mlops_infra.pod.install.conda import Micromamba
 from mlops_infra.pod.node_cache import cache

@@ -6,7 +6,7 @@ from mlops_infra.client.project.laptop_paths import notices_about_paths
 from mlops_infra.client.project.laptop_tools import notices_about_tools
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.project.unsent import notices_about
-from mlops_infra.pod.common.contract import Needs, Recipe
+from mlops_infra.pod.contract.recipe import Needs, Recipe
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from mlops_infra.client.runs import timetable
-from mlops_infra.pod.common.contract import StoredClient
+from mlops_infra.pod.contract.recipe import StoredClient
 from mlops_infra.pod.install import inner_client
 
 

@@ -21,11 +21,13 @@ from mlops_infra.client.runs.sweeps import parse_each
 from mlops_infra.client.runs.timetable import timetable_of
 from mlops_infra.errors import UsageError
 from mlops_infra.pod import starter
-from mlops_infra.pod.common import contract
-from mlops_infra.pod.common.contract import RESULT, Result
-from mlops_infra.pod.common.job import PARENT, Job, exit_code_of
-from mlops_infra.pod.common.load import STOPPED_AS_IDLE
+from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import PARENT, exit_code_of
+from mlops_infra.pod.contract.load import STOPPED_AS_IDLE
+from mlops_infra.pod.contract.names import ORDER, RESULT, SCHEDULE_LOGIN
+from mlops_infra.pod.contract.order import Order, Result
+from mlops_infra.pod.contract.recipe import Timetable
 from mlops_infra.pod.jobs import children, schedule
 from mlops_infra.pod.jobs.objects import manifest
 
@@ -40,7 +42,7 @@ def _pods(monkeypatch, platform):
     monkeypatch.setattr(Job, "every", lambda job, _, real=Job.every: real(job, 0))
     monkeypatch.setattr(starter, "_PAUSE", 0)
     login = {"MLFLOW_TRACKING_USERNAME": "schedules"}
-    platform.kubernetes("POST", "secrets", manifest("Secret", contract.SCHEDULE_LOGIN, stringData=login))
+    platform.kubernetes("POST", "secrets", manifest("Secret", SCHEDULE_LOGIN, stringData=login))
 
 
 def runs_under_way(platform):
@@ -230,9 +232,7 @@ def test_a_wrong_timetable_is_refused(every, zone, deadline):
 
 def test_the_time_zone_is_that_of_the_machine(monkeypatch):
     monkeypatch.setenv("TZ", "Europe/Berlin")
-    assert timetable_of("@daily", "", None, 0) == contract.Timetable(
-        cron="0 0 * * *", time_zone="Europe/Berlin", deadline=86400
-    )
+    assert timetable_of("@daily", "", None, 0) == Timetable(cron="0 0 * * *", time_zone="Europe/Berlin", deadline=86400)
 
 
 def scheduled(platform, client, code=0, options=NIGHTLY, deadline="9999d"):
@@ -247,7 +247,7 @@ def next_starter(platform, number=1):
 
 
 def run_starter(platform, job):
-    order = contract.Order.from_json(job["spec"]["template"]["metadata"]["annotations"][contract.ORDER])
+    order = Order.from_json(job["spec"]["template"]["metadata"]["annotations"][ORDER])
     return starter.run(order, job["metadata"]["name"], platform.kubernetes, platform.mlflow)
 
 

@@ -12,8 +12,9 @@ from types import SimpleNamespace
 import pytest
 from stand_in_store import ARTIFACTS, AWAY, FULL, StandInApi, contents, fetchable_files, keep, late_files
 
-from mlops_infra.pod.common.contract import Earlier
-from mlops_infra.pod.common.notes import DISCARDED, QUOTA_IS_USED_UP, SHARE_IS_USED_UP, ask_to_discard, read_notes
+from mlops_infra.pod.common.notes import ask_to_discard
+from mlops_infra.pod.contract.notes import DISCARDED, QUOTA_IS_USED_UP, SHARE_IS_USED_UP, read_notes
+from mlops_infra.pod.contract.recipe import Earlier
 from mlops_infra.pod.saving import handover, left_folder
 from mlops_infra.pod.saving.left_spools import LeftSpools
 from mlops_infra.pod.saving.watch import Ending

@@ -11,9 +11,9 @@ from mlops_infra.client.api import Options
 from mlops_infra.client.cli import screen
 from mlops_infra.client.main import run as mlops
 from mlops_infra.kube.cards import Card
-from mlops_infra.pod.common.job import ID, RANK, exit_code_of
-from mlops_infra.pod.common.load import LOAD, STOPPED_AS_IDLE, GpuLoad, Load, load_of
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID, RANK, exit_code_of
+from mlops_infra.pod.contract.load import LOAD, STOPPED_AS_IDLE, GpuLoad, Load, load_of
 from mlops_infra.pod.measuring import monitor, samples
 
 GIB = 2**30

@@ -8,8 +8,8 @@ from stand_in_platform import SETTINGS, VARIABLES, enter
 
 from mlops_infra.client.api import Client, Options
 from mlops_infra.client.runs.run_logins import renew_logins
-from mlops_infra.pod.common.run_login import PASSWORD, TICKET, TICKET_VARIABLE
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.run_login import PASSWORD, TICKET, TICKET_VARIABLE
 
 PLAIN = Options(image="debian")
 WITH_RUN_LOGINS = replace(SETTINGS, has_run_logins=True).to_json()

@@ -11,8 +11,9 @@ from mlops_infra.addons.ml.programs.keeper import users_pods
 from mlops_infra.app.access.leftovers import is_unfinished
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common import job
-from mlops_infra.pod.common.notes import Note, Origin, read_notes, write_note
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import exit_code_of
+from mlops_infra.pod.contract.notes import Note, Origin, read_notes, write_note
 
 
 def pod(name, *, node="dead", label="mlops/endpoint", reason="DeletionByTaintManager", grace=600):
@@ -114,4 +115,4 @@ def test_a_run_knows_of_its_lost_pod_whoever_frees_it(monkeypatch, pods, status,
 def test_users_and_administrators_see_the_same_end_of_a_job(condition, code):
     status = {"conditions": [{"type": condition, "status": "True", "reason": "Any"}]}
     listed = {"metadata": {"name": "a", "annotations": {}}, "status": status}
-    assert (job.exit_code_of(listed), is_unfinished(Object(listed))) == (code, code is None)
+    assert (exit_code_of(listed), is_unfinished(Object(listed))) == (code, code is None)

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 from stand_in_platform import StandInMlflow
 
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.load import GpuLoad
 from mlops_infra.pod.common.metric_names import programs_metrics
+from mlops_infra.pod.contract.load import GpuLoad
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.measuring import samples, system_metrics
 from mlops_infra.pod.measuring.idle_gpus import IdleGpus
 from mlops_infra.pod.measuring.samples import Sample, Sampler

@@ -12,12 +12,12 @@ from test_launching import NIGHTLY, _pods, end_runs_one_by_one, next_starter, ru
 from mlops_infra.addons.queue.kueue import QUOTA
 from mlops_infra.addons.workbench.memory_kills import memory_kills_script
 from mlops_infra.client.api import Options
+from mlops_infra.common.sizes import bytes_of
 from mlops_infra.kube.fit import requests_of
 from mlops_infra.kube.objects import Object, quantity
-from mlops_infra.pod.common.contract import KILLS_VOLUME
 from mlops_infra.pod.common.load_queries import counters_in
 from mlops_infra.pod.common.program import shell_script
-from mlops_infra.pod.common.text import bytes_of
+from mlops_infra.pod.contract.names import KILLS_VOLUME
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.gpu_memory import MOST_PER_GPU
 from mlops_infra.pod.jobs.objects import manifest

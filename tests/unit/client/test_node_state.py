@@ -8,9 +8,9 @@ from unittest.mock import patch
 import pytest
 
 from mlops_infra.addons.ml.programs.keeper import users_pods
-from mlops_infra.pod.common.notes import Origin
-from mlops_infra.pod.common.short_disk import SHORT_DISK
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import Origin
+from mlops_infra.pod.contract.short_disk import SHORT_DISK
 from mlops_infra.pod.watchdogs import node_state
 from mlops_infra.pod.watchdogs.node_state import NeededImages, NodeMetrics, ShortDiskLabel
 

@@ -14,7 +14,7 @@ from mlops_infra.client.api import Options
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs import forwarding, open_port
-from mlops_infra.pod.common.job import ID, RANK
+from mlops_infra.pod.contract.jobs import ID, RANK
 
 
 class Tunnel:

@@ -36,7 +36,7 @@ from mlops_infra.client.runs.inside import ClientArchive
 from mlops_infra.client.main import run
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.client.serving.serving_objects import gateway_image
-from mlops_infra.pod.common.shipping import Programs
+from mlops_infra.pod.shipping import Programs
 
 for module in pkgutil.walk_packages(client.__path__, "mlops_infra.client."):
     importlib.import_module(module.name)

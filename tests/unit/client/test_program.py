@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.pod.common.load import GpuLoad
 from mlops_infra.pod.common.load_queries import Counters, counters_in, gpus_in
 from mlops_infra.pod.common.open_files import Access
 from mlops_infra.pod.common.program import Program, shell_script
+from mlops_infra.pod.contract.load import GpuLoad
 
 DYING_AGENT = """
 import pathlib, sys

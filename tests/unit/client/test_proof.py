@@ -7,8 +7,9 @@ import pytest
 from busy_platform import BusyPlatform
 from stand_in_store import StandInApi
 
-from mlops_infra.pod.common.contract import ORDER, Order
 from mlops_infra.pod.common.tracking import PROOF_HEADER, PROOF_TAG, tags_of
+from mlops_infra.pod.contract.names import ORDER
+from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.node_keeper import tracking_with_proof
 from mlops_infra.pod.saving import results_lifecycle

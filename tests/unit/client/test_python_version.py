@@ -11,7 +11,7 @@ from mlops_infra.client.project.sources import Source
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import Index
 from mlops_infra.mirror.httpd import MirrorHandler, MirrorHttpServer
-from mlops_infra.pod.common.contract import Needs
+from mlops_infra.pod.contract.recipe import Needs
 
 
 def built_for(*minors):

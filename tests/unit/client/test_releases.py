@@ -14,8 +14,8 @@ from mlops_infra.client.cli import attached
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs.runs import run_of
 from mlops_infra.client.serving import endpoint_keys, rollback
-from mlops_infra.pod.common.contract import ABOUT
 from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.contract.names import ABOUT
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving import release, replicas
 from mlops_infra.pod.serving.counts import Counts

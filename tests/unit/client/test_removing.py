@@ -19,6 +19,7 @@ from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs.runs import GRACE, run_of
 from mlops_infra.errors import ExitCode
 from mlops_infra.pod.common import notes
+from mlops_infra.pod.contract.notes import NOTES, QUOTA_IS_USED_UP, STORE_IS_FULL, Note, Origin, write_note
 from mlops_infra.pod.jobs import retention
 
 
@@ -56,14 +57,14 @@ def has_files(platform, run):
 
 
 def leave_on_node(platform, run, why, age=0):
-    origin = notes.Origin.of(asdict(run) | {"pod": run.id, "node": "w1", "rank": 0, "generation": 1, "logs": ""})
-    notes.write_note(platform.kubernetes, notes.Note(origin, why, time.time() - age, has_ended=True))
+    origin = Origin.of(asdict(run) | {"pod": run.id, "node": "w1", "rank": 0, "generation": 1, "logs": ""})
+    write_note(platform.kubernetes, Note(origin, why, time.time() - age, has_ended=True))
 
 
 def test_the_files_of_a_dead_node_wait_for_ever_and_can_be_given_up_without_mlflow(platform, client):
     end_runs(platform)
     run = client.run(["true"], PLAIN)
-    leave_on_node(platform, run, notes.STORE_IS_FULL, age=400 * 86400)
+    leave_on_node(platform, run, STORE_IS_FULL, age=400 * 86400)
     platform.mlflow.fail(AWAY)
     waiting = client.get(run.id)
     assert waiting.state == "saving" and "stopped reporting" in waiting.remedy and "--unsaved" in waiting.remedy
@@ -128,7 +129,7 @@ def test_what_is_needed_is_refused(platform, client):
 
 
 def test_files_that_wait_for_room_fail_a_sweep_and_a_schedule_and_can_be_given_up(platform, client):
-    ended = end_runs(platform, then=lambda run: leave_on_node(platform, run, notes.STORE_IS_FULL))
+    ended = end_runs(platform, then=lambda run: leave_on_node(platform, run, STORE_IS_FULL))
     sweep = client.sweep(["echo", "{n}"], {"n": [0]}, PLAIN)
     assert platform.run_pod(sweep) == 1 and "failed (1)" in "".join(client.logs(sweep).values())
     with pytest.raises(InfraError, match="not saved yet"):
@@ -138,7 +139,7 @@ def test_files_that_wait_for_room_fail_a_sweep_and_a_schedule_and_can_be_given_u
     assert client.remove_files(sweep).runs == [ended[0].id] and not has_files(platform, ended[0])
     scheduled(platform, client)
     assert run_starter(platform, next_starter(platform)) == 1
-    assert notes.STORE_IS_FULL in client.get_schedule("nightly").last.reason
+    assert STORE_IS_FULL in client.get_schedule("nightly").last.reason
 
 
 def test_a_sweep_and_a_schedule_wait_for_an_upload(platform, client):
@@ -148,7 +149,7 @@ def test_a_sweep_and_a_schedule_wait_for_an_upload(platform, client):
 
         def before(method, what):
             looks.append((method, what))
-            if method == "GET" and looks.count(("GET", notes.NOTES)) == 3:
+            if method == "GET" and looks.count(("GET", NOTES)) == 3:
                 notes.remove_note(platform.kubernetes, run.id)
 
         platform.kubernetes.before = before
@@ -157,7 +158,7 @@ def test_a_sweep_and_a_schedule_wait_for_an_upload(platform, client):
     sweep = client.sweep(["echo", "{n}"], {"n": [0]}, PLAIN)
     for start in (lambda: platform.run_pod(sweep), lambda: run_starter(platform, next_starter(platform))):
         end_runs(platform, then=upload_slowly)
-        assert start() == 0 and not platform.kubernetes[notes.NOTES]["data"]
+        assert start() == 0 and not platform.kubernetes[NOTES]["data"]
 
 
 def test_a_schedule_keeps_its_last_runs_the_last_good_one_and_what_is_needed(platform, client):
@@ -173,12 +174,12 @@ def test_a_schedule_keeps_its_last_runs_the_last_good_one_and_what_is_needed(pla
         return [number for number, run in enumerate(runs) if has_files(platform, run)]
 
     assert kept_after(0, 0, 1, 1, 1) == [1, 3, 4]
-    leave_on_node(platform, runs[3], notes.STORE_IS_FULL)
+    leave_on_node(platform, runs[3], STORE_IS_FULL)
     assert kept_after(0) == [3, 4, 5]
     assert not retention.outdated_runs(platform.mlflow.runs, "another CronJob with its name", 1)
 
 
-@pytest.mark.parametrize("why", [notes.QUOTA_IS_USED_UP, ""])
+@pytest.mark.parametrize("why", [QUOTA_IS_USED_UP, ""])
 def test_an_ended_run_that_waits_for_room_can_give_up_an_earlier_file(platform, client, why):
     # The client would wait for an upload until its note is this old.
     end_runs(platform, then=lambda run: leave_on_node(platform, run, why, age=GRACE + 1))

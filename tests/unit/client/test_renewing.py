@@ -16,8 +16,9 @@ from stand_in_platform import SETTINGS
 from mlops_infra import __version__
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.serving import kept_options, renewal
-from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, Identity, Order, Recipe, StoredClient, Timetable
-from mlops_infra.pod.common.programs_release import PROGRAMS, RELEASE, has_older_programs
+from mlops_infra.pod.contract.order import Identity, Order
+from mlops_infra.pod.contract.programs_release import PROGRAMS, RELEASE, has_older_programs
+from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Recipe, StoredClient, Timetable
 from mlops_infra.pod.jobs import objects, schedule
 
 EARLIER = json.loads(Path(__file__).with_name("earlier_endpoints.json").read_text())

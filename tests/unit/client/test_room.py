@@ -10,7 +10,8 @@ import queue_objects
 from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.contract import ORDER, SETTINGS_MAP, Order
+from mlops_infra.pod.contract.names import ORDER, SETTINGS_MAP
+from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.jobs.objects import manifest
 
 BOARD = "configmaps/mlops-queue"

@@ -16,7 +16,8 @@ from mlops_infra.client.runs import follow
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.run_logins import renew_logins
 from mlops_infra.errors import UnreachableError, UsageError
-from mlops_infra.pod.common import contract
+from mlops_infra.pod.contract.formats import FORMAT
+from mlops_infra.pod.contract.names import RESULT
 from mlops_infra.pod.saving import results_lifecycle
 
 IN_IMAGE = Options(image="debian")
@@ -77,7 +78,7 @@ def test_a_program_that_has_ended_does_not_run_again(platform, client, is_from_a
     run = start(client, f"{COUNT}; exit 3")
     platform.run_pod(run)
     if is_from_a_backup:
-        del platform.kubernetes[f"jobs/{run.job}"]["metadata"]["annotations"][contract.RESULT]
+        del platform.kubernetes[f"jobs/{run.job}"]["metadata"]["annotations"][RESULT]
     assert platform.run_pod(run) == 3
     assert pulled(client, run) == {"steps": "step\n"}
 
@@ -208,12 +209,12 @@ def test_a_newer_platform_works_until_its_format_changes(platform, client):
     settings = json.loads(SETTINGS.to_json()) | {"added_later": True}
     platform.tell(json.dumps(settings))
     assert platform.session().settings == SETTINGS
-    platform.tell(json.dumps(settings | {"format": contract.FORMAT + 1}))
+    platform.tell(json.dumps(settings | {"format": FORMAT + 1}))
     with pytest.raises(InfraError, match="newer than your `mlops`"):
         start(client, "true")
 
 
-@pytest.mark.parametrize("change", [{"format": contract.FORMAT + 1}, {"added_later": 1}, {"needs": {"spack": "a"}}])
+@pytest.mark.parametrize("change", [{"format": FORMAT + 1}, {"added_later": 1}, {"needs": {"spack": "a"}}])
 def test_the_run_of_a_newer_client_is_not_repeated_as_another(platform, client, change):
     run = start(client, "true")
     platform.mlflow[f"{run.artifacts}/mlops.json"] = json.dumps(stored_recipe(platform, run) | change).encode()

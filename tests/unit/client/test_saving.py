@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from stand_in_store import ARTIFACTS
 
-from mlops_infra.pod.common.contract import Earlier
+from mlops_infra.pod.contract.recipe import Earlier
 from mlops_infra.pod.saving import results, scan, uploader
 from mlops_infra.pod.saving.resume import OutdatedError
 from mlops_infra.pod.saving.watch import Ending

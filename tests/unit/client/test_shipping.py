@@ -10,9 +10,9 @@ import grimp
 import pytest
 
 import mlops_infra
-from mlops_infra.pod.common import shipping
-from mlops_infra.pod.common.shipping import Programs
+from mlops_infra.pod import shipping
 from mlops_infra.pod.jobs import objects
+from mlops_infra.pod.shipping import Programs
 from shipped import mounted, write_volume
 
 SOURCE = Path(mlops_infra.__file__).parent

@@ -14,7 +14,7 @@ from itertools import islice
 import pytest
 from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInStore, keep, wait_together
 
-from mlops_infra.pod.common.notes import LACKS_ROOM
+from mlops_infra.pod.contract.notes import LACKS_ROOM
 from mlops_infra.pod.saving import copying, results, uploader, watch
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots import packs

@@ -11,10 +11,10 @@ import pytest
 from stand_in_platform import SETTINGS
 
 from mlops_infra.client.serving import weights_usage
-from mlops_infra.pod.common.contract import Weights
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.recipe import Weights
 from mlops_infra.pod.jobs import stored_weights
 from mlops_infra.pod.node_cache import data, source, weights
 from mlops_infra.pod.node_cache.weight_copies import is_copy

@@ -18,11 +18,14 @@ from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.base.failures import explained
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.runs import follow, runs, staging
-from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, RESULT, Result
-from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, Note, Origin, obstacle, remove_note, write_note
-from mlops_infra.pod.common.store_room import StoreRoom
+from mlops_infra.pod.common.notes import obstacle, remove_note
 from mlops_infra.pod.common.tracking import LOG_PART
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.names import RESULT
+from mlops_infra.pod.contract.notes import QUOTA_IS_USED_UP, Note, Origin, write_note
+from mlops_infra.pod.contract.order import Result
+from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT
+from mlops_infra.pod.contract.store_room import StoreRoom
 from mlops_infra.pod.snapshots import packs
 from mlops_infra.pod.snapshots.generations import LAST_ROUND, generation_of
 from mlops_infra.pod.snapshots.history import borrowed_to_bytes

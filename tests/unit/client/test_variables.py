@@ -17,9 +17,10 @@ from mlops_infra.client.project.assignments import Concealed, conceal_values, sh
 from mlops_infra.client.runs import prepare
 from mlops_infra.client.runs.credentials import with_credentials_tag
 from mlops_infra.client.serving import identity
-from mlops_infra.pod.common.contract import ORDER, Recipe
-from mlops_infra.pod.common.programs_release import PROGRAMS
-from mlops_infra.pod.common.store_needs import read_needs
+from mlops_infra.pod.contract.names import ORDER
+from mlops_infra.pod.contract.programs_release import PROGRAMS
+from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.store_needs import read_needs
 from mlops_infra.pod.jobs.variables import stored_things_in
 from mlops_infra.pod.node_cache.weight_copies import names_copy
 from mlops_infra.pod.saving.withheld import fingerprints_of

@@ -19,7 +19,7 @@ from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import OK, Skipped
 from mlops_infra.phases.addon.waiting_files import NOTES
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
+from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES
 from mlops_infra.pod.serving.switching import STORED
 
 GIB = 2**30

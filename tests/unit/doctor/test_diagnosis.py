@@ -38,8 +38,8 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import ExitCode, UsageError
 from mlops_infra.phases.host.running_node import WITH_RESTART
 from mlops_infra.resources.api_objects import NO_CLUSTER_YET
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing.platform import FakePlatform, FakeWire
-from mlops_infra.ui.console import Style
 from mlops_infra.ui.doctor import diagnosis_text, explanation_text
 
 

@@ -14,8 +14,8 @@ from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.resources import File, Sysctls, UnitState
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing.platform import FakePlatform, FakeWire
-from mlops_infra.ui.console import Style
 from mlops_infra.ui.doctor import repairs_text
 
 CONFIG = File("/etc/containerd/config.toml", "ours\n")

@@ -22,7 +22,7 @@ from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
 from mlops_infra.model.site import Site
 from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.doctor_watch import DiagnosisWatch
 from mlops_infra.ui.status_screen import part_text, screen_text
 

@@ -12,7 +12,7 @@ from sick import NOW, STOPPED, Platform
 from mlops_infra.app.doctor.history import StoredDiagnosis, compare, comparison_shape, load, save
 from mlops_infra.doctor import probes as p
 from mlops_infra.model.site import Site
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.doctor import comparison_text
 from mlops_infra.ui.doctor_watch import FindingLog, watched_text
 

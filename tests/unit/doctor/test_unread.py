@@ -16,7 +16,7 @@ from mlops_infra.engine.planner import plan_steps
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_objects import probe_of
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.doctor import diagnosis_text
 
 

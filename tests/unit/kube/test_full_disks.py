@@ -8,7 +8,7 @@ from mlops_infra.kube.fit import matches
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_no_node
-from mlops_infra.pod.common.short_disk import SHORT_DISK, avoiding_short_disks
+from mlops_infra.pod.contract.short_disk import SHORT_DISK, avoiding_short_disks
 
 PRESSURE = {"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"}
 FULL = "the disk is full on w1 (an administrator sees why with `mlops-infra doctor`)"

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
 
+from mlops_infra.common.files import replace_file
 from mlops_infra.errors import ConfigError
-from mlops_infra.files import replace_file
 from mlops_infra.model.edit import edited_text, remove_value, set_value
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.loading.problem import ConfigProblems

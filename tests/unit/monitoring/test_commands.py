@@ -24,10 +24,10 @@ from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.core import ABSENT, Facts
 from mlops_infra.errors import ConfigError, ExitCode
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.facts import scripted
 from mlops_infra.transport import Reply
-from mlops_infra.ui.console import Style
 from mlops_infra.ui.storage import state_text as storage_text
 
 PLAIN = Style()

@@ -17,7 +17,7 @@ from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN
 from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.monitoring.programs import log_plugin
 from mlops_infra.core import Secret
-from mlops_infra.pod.common.shipping import FOLDER
+from mlops_infra.pod.shipping import FOLDER
 
 NEW = {"versions": {"grafana": "12.4.15"}, "logging": {"store": "victorialogs"}}
 

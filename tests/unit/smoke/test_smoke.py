@@ -15,10 +15,10 @@ from mlops_infra.app.smoke.basic import run_smoke
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result
 from mlops_infra.cli import main as cli
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
+from mlops_infra.terminal.console import Style
 from mlops_infra.testing import FakeTransport
 from mlops_infra.transport.errors import LinkLost, Refused, TransportError
 from mlops_infra.transport.session import Reply
-from mlops_infra.ui.console import Style
 from mlops_infra.ui.smoke import smoke_shape, smoke_text
 
 CLUSTER = """

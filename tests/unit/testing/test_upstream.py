@@ -6,6 +6,8 @@ import pytest
 from download_servers import serving
 
 from maintenance import upstream
+from mlops_infra.common.image_name import ImageName
+from mlops_infra.common.registry import origin_of
 from mlops_infra.mirror import upstream as sources
 from mlops_infra.mirror.apt_repository import SigningKey
 from mlops_infra.mirror.deb import Deb, DebFile
@@ -13,8 +15,6 @@ from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.releases.data import etcd_image, releases
 from mlops_infra.model.sections import versions
-from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.registry import origin_of
 from mlops_infra.render.catalogue import Artifact
 from pinned import all_images
 

@@ -40,11 +40,11 @@ from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
 from mlops_infra.errors import InfraError
 from mlops_infra.model.loading.problem import Mark, Problem
+from mlops_infra.terminal.console import Style, printable, table, width, write
+from mlops_infra.terminal.errors import compose, show
 from mlops_infra.ui import config, lab
 from mlops_infra.ui.backup_resources import differences_text
-from mlops_infra.ui.console import Style, printable, table, width, write
 from mlops_infra.ui.doctor import diagnosis_text
-from mlops_infra.ui.errors import compose, show
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import plan_text
 from mlops_infra.ui.progress import Progress

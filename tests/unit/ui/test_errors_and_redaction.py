@@ -8,9 +8,9 @@ import pytest
 
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
-from mlops_infra.ui.console import Style, style_for
-from mlops_infra.ui.errors import compose, show
-from mlops_infra.ui.redact import Redactor, redact
+from mlops_infra.terminal.console import Style, style_for
+from mlops_infra.terminal.errors import compose, show
+from mlops_infra.terminal.redact import Redactor, redact
 
 
 class Terminal(io.StringIO):

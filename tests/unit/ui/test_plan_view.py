@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mlops_infra.core import API, Change, HostProblem, Kind, Plan, PlannedOperation, PlannedStep, StepId
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.plan import hosts_text, overview_text, plan_text, problems_text, question_text, summary
 
 PLAIN = Style()

@@ -6,7 +6,7 @@ import io
 import threading
 
 from mlops_infra.core import Event, EventKind, Outcome, Phase, Step, StepId
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.progress import ROWS, Board, Progress
 
 PLAIN = Style()

@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.app.site.runs import PastRun, read_run
 from mlops_infra.app.site.timeline import Span, spans_of
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 from mlops_infra.ui.timeline import duration, longest_text, timeline_page, timeline_text
 
 

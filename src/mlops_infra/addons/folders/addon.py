@@ -15,7 +15,7 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, config_map
 from mlops_infra.phases.addon.team_volumes import GROUP_ANNOTATION, MEMBER, free_released_volumes
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.pod.common.folders import CLAIM_PREFIX, FOLDERS_MAP, LABEL_PREFIX, WORKS
+from mlops_infra.pod.contract.folders import CLAIM_PREFIX, FOLDERS_MAP, LABEL_PREFIX, WORKS
 from mlops_infra.resources import ApiObjects
 
 __all__ = ["ADDON"]

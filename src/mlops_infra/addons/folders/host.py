@@ -16,7 +16,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.team_volumes import MEMBER, NFS_CLIENT
 from mlops_infra.phases.context import TEXTFILES, PhaseContext
 from mlops_infra.phases.passes.waits import READY
-from mlops_infra.pod.common.folders import LABEL_PREFIX
+from mlops_infra.pod.contract.folders import LABEL_PREFIX
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
 

@@ -9,7 +9,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import Folder
 from mlops_infra.phases.addon.objects import digest
 from mlops_infra.phases.addon.team_volumes import MEMBER, Fault
-from mlops_infra.pod.common.folders import FAULTS, WORKS
+from mlops_infra.pod.contract.folders import FAULTS, WORKS
 
 __all__ = ["RECORDS", "RUN", "STATUS", "UNIT", "faults", "faults_on", "folders_on", "source_id", "stamp", "teams_of"]
 

@@ -27,7 +27,7 @@ from mlops_infra.phases.access import FOR_AUDITORS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 from mlops_infra.resources import kubectl_prelude
 from mlops_infra.resources.api_inventory import Inventory
 

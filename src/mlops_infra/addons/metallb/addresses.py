@@ -18,7 +18,7 @@ from mlops_infra.addons.metallb.state import (
 )
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import API, Command, Facts
 from mlops_infra.engine.failed_reads import failed_reads, require_reads, unread_error
 from mlops_infra.engine.run import Engine

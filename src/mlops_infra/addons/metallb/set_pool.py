@@ -9,9 +9,9 @@ from mlops_infra.addons.metallb.state import MetallbState
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.up import Converge, Converged
+from mlops_infra.common.files import replace_file
 from mlops_infra.core import API
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.files import replace_file
 
 __all__ = ["ApplyPool", "PoolSet", "SetPool"]
 

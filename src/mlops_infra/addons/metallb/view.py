@@ -8,7 +8,7 @@ from typing import Any
 from mlops_infra.addons.metallb.addresses import PoolChange
 from mlops_infra.addons.metallb.set_pool import PoolSet
 from mlops_infra.addons.metallb.state import BalancedService, MetallbState, PoolState
-from mlops_infra.ui.console import Style, table
+from mlops_infra.terminal.console import Style, table
 
 __all__ = ["change_shape", "change_text", "pool_set_shape", "pool_set_text", "state_shape", "state_text"]
 

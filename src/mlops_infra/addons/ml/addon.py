@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from mlops_infra.app.platform import Platform
     from mlops_infra.app.scope import Request
     from mlops_infra.app.site.context import SiteContext
-    from mlops_infra.ui.console import Style
+    from mlops_infra.terminal.console import Style
 
 __all__ = ["ADDON"]
 

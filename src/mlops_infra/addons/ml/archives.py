@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from mlops_infra.core import ApiList
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.store_needs import Need, Served
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.store_needs import Need, Served
 
 __all__ = ["ENDPOINTS", "Lost", "archives_of", "lost_endpoints"]
 

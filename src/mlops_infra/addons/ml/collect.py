@@ -13,7 +13,7 @@ from mlops_infra.addons.ml.tool import tool
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.common.store_needs import needed_archives
+from mlops_infra.pod.contract.store_needs import needed_archives
 
 __all__ = ["Amount", "Collect", "Collected", "Garbage"]
 

@@ -7,7 +7,7 @@ from shlex import join
 from mlops_infra.addons.ml.shared import NAMESPACE
 from mlops_infra.core import Resource
 from mlops_infra.phases.record import DIRECTORY
-from mlops_infra.pod.common.store_needs import QUERIES, Query
+from mlops_infra.pod.contract.store_needs import QUERIES, Query
 from mlops_infra.resources import File, UnitState, daemon_reload, kubectl_prelude
 
 __all__ = ["OUTCOME", "SCRIPT", "kubectl_arguments", "script_with_needs", "timer_resources"]

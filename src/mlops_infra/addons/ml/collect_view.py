@@ -6,8 +6,8 @@ from dataclasses import asdict
 from typing import Any
 
 from mlops_infra.addons.ml.collect import Collected, Garbage
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style, count_of
+from mlops_infra.common.sizes import size_text
+from mlops_infra.terminal.console import Style, count_of
 
 __all__ = ["collected_shape", "collected_text", "garbage_text"]
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from mlops_infra.addons.ml.shared import has_dump
 from mlops_infra.addons.ml.stages import own_stores
+from mlops_infra.common.sizes import size_text
 from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -14,7 +15,6 @@ from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.preflight.data_paths import data_disks, object_store_hosts
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.report import HostReport
-from mlops_infra.pod.common.text import size_text
 
 __all__ = ["disk_findings"]
 

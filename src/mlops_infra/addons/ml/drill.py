@@ -17,7 +17,7 @@ from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.core.left_out import LeftOut
 from mlops_infra.kube.objects import Object
 from mlops_infra.phases.addon.objects import NAME_LABEL
-from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.pod.contract.store_needs import Need
 
 __all__ = ["MlDrill", "drill_ml", "missing_models"]
 

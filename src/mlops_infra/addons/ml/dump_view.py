@@ -9,8 +9,8 @@ from typing import Any
 from mlops_infra.addons.ml.dumps import Dumps
 from mlops_infra.addons.ml.needs import remedy_for
 from mlops_infra.addons.ml.restore_database import DatabaseRestorePlan
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style, table
+from mlops_infra.common.sizes import size_text
+from mlops_infra.terminal.console import Style, table
 
 __all__ = ["database_restore_text", "dumps_shape", "dumps_text"]
 

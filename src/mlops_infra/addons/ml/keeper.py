@@ -17,7 +17,7 @@ from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.placement import on_masters
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 
 __all__ = ["KEEPER", "has_run_logins", "keeper_objects"]
 

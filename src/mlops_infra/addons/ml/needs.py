@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from mlops_infra.addons.ml.collect_timer import kubectl_arguments
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.pod.common.store_needs import Need, UnreadableNeedsError, read_needs
+from mlops_infra.pod.contract.store_needs import Need, UnreadableNeedsError, read_needs
 
 __all__ = ["all_needs", "remedy_for", "unmet_needs"]
 

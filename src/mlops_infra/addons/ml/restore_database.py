@@ -30,7 +30,7 @@ from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.pod.contract.store_needs import Need
 
 __all__ = ["DatabaseRestorePlan", "RestoreDatabase"]
 

@@ -14,10 +14,10 @@ from urllib.parse import quote, urlsplit
 import pg8000.native
 
 from mlops_infra.addons.ml.shared import Stores
+from mlops_infra.common.s3_signature import signed
+from mlops_infra.common.tls import client_context
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common.s3 import signed
-from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["login_findings"]
 

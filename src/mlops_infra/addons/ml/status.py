@@ -30,7 +30,7 @@ from mlops_infra.kube.objects import Object, node_of_volume
 from mlops_infra.kube.queue import QueuedJob
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS
-from mlops_infra.pod.common.store_room import does_deleting_help
+from mlops_infra.pod.contract.store_room import does_deleting_help
 
 __all__ = ["FullDisk", "MlState", "Service", "TeamStorage", "Volume", "read_state"]
 

@@ -17,7 +17,7 @@ from mlops_infra.addons.ml.streaming import STREAMING_SCRIPT, parse_streaming
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import Unknown
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.kube.objects import Object

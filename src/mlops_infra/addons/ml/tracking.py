@@ -8,7 +8,7 @@ from mlops_infra.core import ApiObject
 from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 
 __all__ = ["FREEING_KEY", "MLFLOW", "tracking_objects"]
 

@@ -11,10 +11,10 @@ from mlops_infra.addons.ml.migrate import Migration, OldData, OldDataDeleted
 from mlops_infra.addons.ml.needs import remedy_for
 from mlops_infra.addons.ml.restore import MlRestore
 from mlops_infra.addons.ml.status import FullDisk, MlState, Service
+from mlops_infra.common.sizes import size_text
 from mlops_infra.kube.queue import QueuedJob, amount_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import Style, table
+from mlops_infra.terminal.console import Style, table
 from mlops_infra.ui.volumes import RENAME_OBJECTS, left_out_lines, left_out_shape
 
 __all__ = [

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mlops_infra.addons.ml.image_rules import awaits_catalogue
+from mlops_infra.common.text import some_of
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common.text import some_of
 
 __all__ = ["wide_rights"]
 

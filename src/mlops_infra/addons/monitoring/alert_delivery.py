@@ -26,7 +26,7 @@ from mlops_infra.addons.monitoring.user_files import own_settings
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.files import Unreadable

@@ -22,7 +22,7 @@ from mlops_infra.phases.addon.objects import Manifest, config_map, config_maps, 
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_of
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 from mlops_infra.render import render, to_yaml
 from mlops_infra.render.catalogue import Artifact
 from mlops_infra.resources import kubectl_prelude

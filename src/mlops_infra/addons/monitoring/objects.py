@@ -24,7 +24,7 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import namespace
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import TEXTFILES, PhaseContext
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 from mlops_infra.render import plain_templates, render
 from mlops_infra.resources import kubectl_prelude
 

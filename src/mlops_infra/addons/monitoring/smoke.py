@@ -13,7 +13,7 @@ from mlops_infra.app.smoke.addons import Smoke
 from mlops_infra.app.smoke.full_checks import json_or, parse_output
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
 from mlops_infra.app.smoke.result import Output, Result, SmokeCheck, failed
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import InfraError
 from mlops_infra.render import render
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from mlops_infra.addons.monitoring.alert_delivery import AlertTest
 from mlops_infra.addons.monitoring.state import MonitoringState
-from mlops_infra.ui.console import Style, table
+from mlops_infra.terminal.console import Style, table
 
 __all__ = ["alert_test_shape", "alert_test_text", "state_shape", "state_text"]
 

@@ -12,6 +12,7 @@ from mlops_infra.addons.policies.host import hosts_phase
 from mlops_infra.addons.policies.objects import ENFORCER, policies_objects
 from mlops_infra.addons.policies.programs.rules import PREFIX
 from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.common.text import some_of
 from mlops_infra.core import Absent, ApiList, Facts, Phase, Plan, Probe, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import addon_images
@@ -20,7 +21,6 @@ from mlops_infra.phases.addon.capabilities import IsMonitored, OnHost, RunsOnHos
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common.text import some_of
 from mlops_infra.resources import Packages
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.registry import addons
-from mlops_infra.pod.common import shipping
-from mlops_infra.pod.common.contract import GATEWAY_PORT
+from mlops_infra.pod import shipping
+from mlops_infra.pod.contract.names import GATEWAY_PORT
 from mlops_infra.render import render
 
 __all__ = ["ENFORCER", "PRIVATE_PORTS", "WRITER", "policies_objects", "writer_settings"]

@@ -18,7 +18,7 @@ from mlops_infra.phases.addon.manifests import brief_documents, manifests, pinne
 from mlops_infra.phases.addon.objects import Manifest, metadata, never_deleted
 from mlops_infra.phases.addon.placement import LEASE_SECONDS, RENEW_SECONDS, on_masters
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.pod.common import shipping
+from mlops_infra.pod import shipping
 
 __all__ = [
     "GROUP",

@@ -34,8 +34,24 @@ from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common import contract
-from mlops_infra.pod.node_cache.weight_copies import OF_TEAMS
+from mlops_infra.pod.contract.names import (
+    CACHE_CLAIM,
+    CONDA_MIRROR,
+    LAUNCH_ACCOUNT,
+    NOTES_MAP,
+    OF_TEAMS,
+    RELEASE_ACCOUNT,
+    RUN_ACCOUNT,
+    RUNS_CLAIM,
+    SCHEDULE_LOGIN,
+    SERVING_LOGIN,
+    SETTINGS_FILE,
+    SETTINGS_MAP,
+    SHARED_CLAIM,
+    SITE_FOLDER,
+    TOOLS_CLAIM,
+)
+from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.resources import ApiObjects, ApiReady
 
 if TYPE_CHECKING:
@@ -72,8 +88,8 @@ _USERS_OF_WEIGHTS = [
 ]
 """What a release reads before it deletes a copy of weights."""
 _RIGHTS = {
-    contract.RUN_ACCOUNT: [*_OWN_JOB, UNSAVED_RULE],
-    contract.RELEASE_ACCOUNT: [
+    RUN_ACCOUNT: [*_OWN_JOB, UNSAVED_RULE],
+    RELEASE_ACCOUNT: [
         *_OWN_JOB,
         *(_rule(group, kind, "get create patch delete") for group, kind in _ENDPOINT.items()),
         *_USERS_OF_WEIGHTS,
@@ -96,16 +112,14 @@ def _variables(cluster: Cluster) -> dict[str, str]:
         found |= {"UV_DEFAULT_INDEX": index, "PIP_INDEX_URL": index}
         found |= {"PIP_TRUSTED_HOST": urlsplit(index).netloc} if index.startswith("http:") else {}
     if own.conda_mirror:
-        found[contract.CONDA_MIRROR] = own.conda_mirror
+        found[CONDA_MIRROR] = own.conda_mirror
     if own.hf_endpoint:
         found["HF_ENDPOINT"] = own.hf_endpoint
     if own.ca_file:
-        found |= dict.fromkeys(
-            ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "GIT_SSL_CAINFO"), f"{contract.SITE_FOLDER}/ca.crt"
-        )
+        found |= dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "GIT_SSL_CAINFO"), f"{SITE_FOLDER}/ca.crt")
         # These two add the site's CAs to those of the image. wget knows no variable for a CA.
-        found["NODE_EXTRA_CA_CERTS"] = f"{contract.SITE_FOLDER}/ca.crt"
-        found["SYSTEM_WGETRC"] = f"{contract.SITE_FOLDER}/wgetrc"
+        found["NODE_EXTRA_CA_CERTS"] = f"{SITE_FOLDER}/ca.crt"
+        found["SYSTEM_WGETRC"] = f"{SITE_FOLDER}/wgetrc"
     if proxy := proxy_environment(cluster):
         direct = [proxy["NO_PROXY"], "127.0.0.1", mlflow, s3]
         for url in (index, own.conda_mirror, own.hf_endpoint):
@@ -166,13 +180,13 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
         return [disk.summary for disk in report.disks if disk.has_notable_caches] if report else []
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
-        images, claims = addon_images(self.name, cluster.versions), {contract.TOOLS_CLAIM: "/opt/mlops"}
+        images, claims = addon_images(self.name, cluster.versions), {TOOLS_CLAIM: "/opt/mlops"}
         if cluster.ml.shared:
-            claims[contract.SHARED_CLAIM] = "/shared"
+            claims[SHARED_CLAIM] = "/shared"
         for name in cluster.user_namespaces:
             team = name if name in cluster.team_names else ""
             neighbours = list(cluster.access.operator_namespaces) if hides_teams(cluster) and not team else []
-            settings = contract.Settings(
+            settings = Settings(
                 team=team,
                 namespaces=neighbours,
                 image=images["uv"],
@@ -195,33 +209,33 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
             )
             stores = Stores(cluster, context)
             logins = {
-                contract.SERVING_LOGIN: _variables_of(serving_logins(stores, team)[0], cluster),
-                contract.SCHEDULE_LOGIN: _variables_of(schedule_logins(stores, team)[0], cluster),
+                SERVING_LOGIN: _variables_of(serving_logins(stores, team)[0], cluster),
+                SCHEDULE_LOGIN: _variables_of(schedule_logins(stores, team)[0], cluster),
             }
             roles = (team_role(team), team_role(team, "operator")) if team else (VIEWER, OPERATOR)
             files = {
-                contract.SETTINGS_FILE: settings.to_json(),
+                SETTINGS_FILE: settings.to_json(),
                 "ca.crt": context.texts.get(_CA, ""),
                 "passwd": _USERS,
             }
             if cluster.workbench.ca_file:
-                files["wgetrc"] = f"ca_certificate = {contract.SITE_FOLDER}/ca.crt\n"
+                files["wgetrc"] = f"ca_certificate = {SITE_FOLDER}/ca.crt\n"
             folders = {
-                contract.CACHE_CLAIM: f"{CACHE}/{name}",
-                contract.RUNS_CLAIM: f"{RUN_FOLDERS}/{name}",
-                contract.TOOLS_CLAIM: TOOLS,
+                CACHE_CLAIM: f"{CACHE}/{name}",
+                RUNS_CLAIM: f"{RUN_FOLDERS}/{name}",
+                TOOLS_CLAIM: TOOLS,
             }
             yield from manifests(
                 "workbench/team", cluster, team=name, folders=folders, files=files, logins=logins, rights=_RIGHTS,
-                settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP,
-                launch_account=contract.LAUNCH_ACCOUNT, launch_roles=roles, namespaces=neighbours,
+                settings_map=SETTINGS_MAP, notes_map=NOTES_MAP,
+                launch_account=LAUNCH_ACCOUNT, launch_roles=roles, namespaces=neighbours,
             )  # fmt: skip
             if settings.bucket and not team:
                 yield from manifests(
                     "workbench/weights",
                     cluster,
                     space=name,
-                    account=contract.RELEASE_ACCOUNT,
+                    account=RELEASE_ACCOUNT,
                     rules=_USERS_OF_WEIGHTS,
                     namespaces=neighbours,
                     weights_map=OF_TEAMS,
@@ -229,9 +243,7 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
         if cluster.teams:
             yield from manifests("workbench/weights-of-teams", cluster, name=OF_TEAMS, rules=_USERS_OF_WEIGHTS)
         if cluster.user_namespaces:
-            yield from manifests(
-                "workbench/tokens", cluster, accounts=[*_RIGHTS, contract.LAUNCH_ACCOUNT], groups=_GROUPS
-            )
+            yield from manifests("workbench/tokens", cluster, accounts=[*_RIGHTS, LAUNCH_ACCOUNT], groups=_GROUPS)
         yield from manifests("workbench/priority", cluster, name=_ENDPOINT_PRIORITY)
         yield from node_keeper_objects(Stores(cluster, context))
 

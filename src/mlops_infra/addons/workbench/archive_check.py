@@ -12,8 +12,8 @@ from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipp
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.store_needs import need_of_deployment
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.store_needs import need_of_deployment
 from mlops_infra.resources import kubectl_prelude
 
 __all__ = ["archives"]

@@ -10,6 +10,7 @@ from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.programs_check import programs
 from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report, gib
 from mlops_infra.addons.workbench.store_checks import collection, needed_files
+from mlops_infra.common.text import some_of
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, kubectl
 from mlops_infra.doctor.evidence.addons import LAST
@@ -19,7 +20,6 @@ from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.waiting_files import NOTES, noted
-from mlops_infra.pod.common.text import some_of
 
 __all__ = ["CHECKS"]
 

@@ -12,9 +12,9 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_role
 from mlops_infra.phases.addon.waiting_files import loss_findings, noted
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common import contract
-from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of
-from mlops_infra.pod.common.store_needs import need_of_deployment
+from mlops_infra.pod.contract.jobs import ID, SCHEDULE, exit_code_of
+from mlops_infra.pod.contract.names import SERVING_LOGIN
+from mlops_infra.pod.contract.store_needs import need_of_deployment
 from mlops_infra.resources.api_inventory import Inventory
 
 __all__ = ["PROBES", "SCHEDULES", "refusals", "stranded_files"]
@@ -69,7 +69,7 @@ def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
 
 def stranded_files(cluster: Cluster, api: Facts, *, is_allowed: bool) -> Iterator[PreflightFinding]:
     """Guards the files that no node keeper could save any more: it would lose their login, or leave their node."""
-    served = {owned.namespace for owned in _OWN.dropped(api) if owned.name == contract.SERVING_LOGIN}
+    served = {owned.namespace for owned in _OWN.dropped(api) if owned.name == SERVING_LOGIN}
     leaving = {namespace for namespace, _ in _changes(cluster, api)} if cluster.workbench.enabled else served
     waiting = noted(api)
     if waiting is not None:
@@ -84,7 +84,7 @@ def _changes(cluster: Cluster, api: Facts) -> Iterator[tuple[str, str]]:
     if api.value(_ROLES.probe) is None:
         return
     roles = {role.name for role in _ROLES.dropped(api)}
-    for namespace in (owned.namespace for owned in _OWN.dropped(api) if owned.name == contract.SERVING_LOGIN):
+    for namespace in (owned.namespace for owned in _OWN.dropped(api) if owned.name == SERVING_LOGIN):
         was_team = team_role(namespace) in roles
         if namespace not in cluster.user_namespaces:
             yield namespace, _LEAVES

@@ -15,9 +15,9 @@ from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
-from mlops_infra.pod.common import contract, shipping
-from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
-from mlops_infra.pod.common.short_disk import SHORT_DISK
+from mlops_infra.pod import shipping
+from mlops_infra.pod.contract.names import NEEDED_IMAGES, NOTES_MAP
+from mlops_infra.pod.contract.short_disk import SHORT_DISK
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]
 
@@ -26,7 +26,7 @@ TRACKING_URI = f"http://mlflow.{NAMESPACE}:5000"
 UNSAVED_RULE = {
     "apiGroups": [""],
     "resources": ["configmaps"],
-    "resourceNames": [contract.NOTES_MAP],
+    "resourceNames": [NOTES_MAP],
     "verbs": ["get", "patch"],
 }
 """The right to note which results wait on a node."""
@@ -61,7 +61,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
     return manifests(
         "workbench/node-keeper", cluster,
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,
-        rules=[UNSAVED_RULE], notes_map=contract.NOTES_MAP, images_map=NEEDED_IMAGES, nodes=_nodes_with_caches(cluster),
+        rules=[UNSAVED_RULE], notes_map=NOTES_MAP, images_map=NEEDED_IMAGES, nodes=_nodes_with_caches(cluster),
         variables=reserve_variables(cluster), short_disk=SHORT_DISK, port=_METRICS_PORT,
         command=shipping.command(_PROGRAM), programs=programs.volume("node-keeper"), programs_folder=shipping.FOLDER,
     )  # fmt: skip

@@ -5,7 +5,7 @@ from __future__ import annotations
 from mlops_infra.core import Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.kubelet_flags import kubelet_root
-from mlops_infra.pod.common.contract import KILLS_VOLUME
+from mlops_infra.pod.contract.names import KILLS_VOLUME
 from mlops_infra.render import render
 from mlops_infra.resources import File, UnitState, daemon_reload, restart_unit
 

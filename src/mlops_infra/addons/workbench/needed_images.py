@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from mlops_infra.common.image_name import ImageName
 from mlops_infra.core import Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.pod.common.image_name import ImageName
 from mlops_infra.render import render
 from mlops_infra.resources import File, UnitState, daemon_reload
 

@@ -8,15 +8,15 @@ from typing import Any
 from mlops_infra.addons.ml.archives import ENDPOINTS
 from mlops_infra.addons.workbench.addon import ADDON
 from mlops_infra.addons.workbench.guards import SCHEDULES
+from mlops_infra.common.text import some_of
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import SCHEDULE
-from mlops_infra.pod.common.programs_release import is_endpoint_outdated, is_schedule_outdated
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.jobs import SCHEDULE
+from mlops_infra.pod.contract.programs_release import is_endpoint_outdated, is_schedule_outdated
 
 __all__ = ["programs"]
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from mlops_infra.addons.workbench.host import REPORTS
 from mlops_infra.core import ReadText
 from mlops_infra.phases.addon.team_volumes import CACHE
-from mlops_infra.pod.common.reserves import LARGEST
+from mlops_infra.pod.contract.reserves import LARGEST
 
 __all__ = ["REPORT", "Cache", "CacheDisk", "Report", "gib"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.addons.workbench.rotation import Rotated, Rotation
-from mlops_infra.ui.console import Style
+from mlops_infra.terminal.console import Style
 
 __all__ = ["rotated_shape", "rotated_text", "rotation_text"]
 

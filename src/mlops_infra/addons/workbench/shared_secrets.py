@@ -12,18 +12,22 @@ from typing import Any
 
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.app.access.leftovers import bound_accounts, is_unfinished
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.objects import Object
 from mlops_infra.kube.pod import Pod
-from mlops_infra.pod.common.contract import METRICS_PORT
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import STARTS, is_leaving
-from mlops_infra.pod.serving import keys
-from mlops_infra.pod.serving.counts import LONGEST_WAIT
-from mlops_infra.pod.serving.replicas import has_helper, why_unscheduled
-from mlops_infra.pod.serving.switching import is_recreating, is_rolled_out
+from mlops_infra.pod.contract import keys
+from mlops_infra.pod.contract.endpoints import (
+    ENDPOINT,
+    LONGEST_WAIT,
+    has_helper,
+    is_recreating,
+    is_rolled_out,
+    why_unscheduled,
+)
+from mlops_infra.pod.contract.jobs import STARTS, is_leaving
+from mlops_infra.pod.contract.names import METRICS_PORT
 from mlops_infra.resources.api_apply import FIELD_MANAGER
 from mlops_infra.resources.api_ownership import is_applied
 

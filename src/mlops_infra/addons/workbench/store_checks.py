@@ -15,7 +15,7 @@ from mlops_infra.doctor.probes import SYSTEM
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.pod.common.store_needs import Need, run_in
+from mlops_infra.pod.contract.store_needs import Need, run_in
 from mlops_infra.resources import kubectl_prelude
 
 __all__ = ["LAST_COLLECTION", "UNMET", "collection", "needed_files"]

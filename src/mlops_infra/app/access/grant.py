@@ -28,7 +28,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.access import AUDITOR, OPERATOR, VIEWER, team_role
 from mlops_infra.phases.grant_bindings import READER
-from mlops_infra.pod.common.secret_files import CREDENTIALS_LABEL
+from mlops_infra.pod.contract.secret_files import CREDENTIALS_LABEL
 from mlops_infra.render import render, to_yaml
 from mlops_infra.resources import ENFORCE
 from mlops_infra.transport import Session, Transport

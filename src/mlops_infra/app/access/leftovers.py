@@ -14,9 +14,9 @@ from mlops_infra.core import API, ApiList, Facts
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.contract import ABOUT, ORDER, SERVING_LOGIN
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID, SCHEDULE, has_job_ended
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.jobs import ID, SCHEDULE, has_job_ended
+from mlops_infra.pod.contract.names import ABOUT, ORDER, SERVING_LOGIN
 
 __all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of", "person_of"]
 

@@ -14,8 +14,8 @@ from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.core import API, ApiList
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.job import ID, SCHEDULE
-from mlops_infra.pod.common.run_login import TICKET, grant_in
+from mlops_infra.pod.contract.jobs import ID, SCHEDULE
+from mlops_infra.pod.contract.run_login import TICKET, grant_in
 
 __all__ = ["RunOfGrant", "read_runs", "runs_among", "stop_commands", "stop_runs"]
 

@@ -10,8 +10,8 @@ from botocore.httpsession import URLLib3Session
 from botocore.session import get_session
 from botocore.utils import get_environ_proxies
 
+from mlops_infra.common.tls import client_context
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["use_our_context"]
 

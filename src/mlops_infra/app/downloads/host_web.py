@@ -10,10 +10,10 @@ from types import SimpleNamespace
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
+from mlops_infra.common.registry import HttpRequest, HttpResponse
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.proxy import containerd_proxy
-from mlops_infra.pod.common.registry import HttpRequest, HttpResponse
 from mlops_infra.render import render
 
 __all__ = ["send_from_host"]

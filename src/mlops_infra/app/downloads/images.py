@@ -8,6 +8,8 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from mlops_infra.app.downloads.host_web import send_from_host
+from mlops_infra.common.image_name import ImageName
+from mlops_infra.common.registry import Endpoint, Resolved, complete, look_up, origin_of
 from mlops_infra.core import Secret
 from mlops_infra.engine.connect import in_threads
 from mlops_infra.errors import InfraError
@@ -16,8 +18,6 @@ from mlops_infra.phases.kubeadm.config import CRI_SOCKET
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import ImageNeed
 from mlops_infra.phases.preflight.sources import mirror_of
-from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.registry import Endpoint, Resolved, complete, look_up, origin_of
 from mlops_infra.render import render
 
 __all__ = ["image_findings"]

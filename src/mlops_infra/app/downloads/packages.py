@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
+from mlops_infra.common.registry import nearest_tags
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
@@ -17,7 +18,6 @@ from mlops_infra.phases.host.proxy import apt_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import PackageNeed
 from mlops_infra.phases.running_versions import CONTAINERD
-from mlops_infra.pod.common.registry import nearest_tags
 from mlops_infra.render import render
 from mlops_infra.resources import File
 

@@ -14,8 +14,8 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 
 from mlops_infra.app.backup.copies import fingerprint
+from mlops_infra.common.files import replace_file
 from mlops_infra.errors import InfraError
-from mlops_infra.files import replace_file
 from mlops_infra.model.sections.backup import FolderDestination, S3Destination, SshDestination
 from mlops_infra.transport import Target
 from mlops_infra.transport.ssh import SshTransport

@@ -11,8 +11,8 @@ from typing import Any
 
 from mlops_infra.app.init.answers import Answers, NewHost, address_of
 from mlops_infra.app.site.gitignore import ignore_state
+from mlops_infra.common.files import replace_file
 from mlops_infra.errors import ConfigError, UsageError
-from mlops_infra.files import replace_file
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.model.releases.data import releases

@@ -15,7 +15,7 @@ from mlops_infra.app.outage.rounds import in_order, leader_probes
 from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform, ProbesByHost, Proposal, check_names, merged
 from mlops_infra.app.preflight_report import refuse_problems, remarks_of
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import API, Outcome, Plan, UnitFact
 from mlops_infra.core.foreign_work import ForeignWork
 from mlops_infra.doctor.probes import HAPROXY

@@ -10,7 +10,7 @@ from mlops_infra.kube.placement import Stranded, stranded
 from mlops_infra.kube.pod import Pod, Workload
 from mlops_infra.kube.quota import exceeded_quota
 from mlops_infra.model.sections.units import seconds_of
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 
 __all__ = ["SingleReplica", "endpoint_of", "replicas_beside", "single_replicas", "start_seconds"]
 

@@ -10,14 +10,14 @@ from mlops_infra.app.outage.guards import refuse_obstacles
 from mlops_infra.app.outage.leaving import Leaving
 from mlops_infra.app.outage.situation import Situation
 from mlops_infra.app.scope import ProbesByHost
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.text import some_of
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import API
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.addon.waiting_files import FOLDERS, NOTES, Waiting, loss_findings, noted, on_disk
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common.text import some_of
 
 __all__ = ["LastFiles", "unsaved_on", "wait_or_warn"]
 

@@ -9,6 +9,7 @@ from functools import cached_property
 from mlops_infra.app.outage.endpoints import SingleReplica, endpoint_of, single_replicas, start_seconds
 from mlops_infra.app.outage.runs import Runs, is_chain, is_launcher
 from mlops_infra.app.outage.situation import Situation
+from mlops_infra.common.text import some_of
 from mlops_infra.kube.node import DRAINED
 from mlops_infra.kube.placement import Stranded, stranded
 from mlops_infra.kube.pod import Pod
@@ -17,8 +18,7 @@ from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.operations.service import Drain, Reason
 from mlops_infra.phases.lifecycle.outage import Outage, moved
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common.job import ID
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.pod.contract.jobs import ID
 
 __all__ = ["Allowed", "Leaving", "interrupted_endpoints", "jobs_text", "names_of"]
 

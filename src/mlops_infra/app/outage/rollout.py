@@ -18,7 +18,7 @@ from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.outage.workloads import wait_for_jobs, wait_for_releases, wait_for_workloads
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.sigterm import ended_by_sigterm
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import Absent, Outcome, Phase, Plan, StepId
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.quorum import PATIENCE

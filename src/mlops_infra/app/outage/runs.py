@@ -12,9 +12,9 @@ from mlops_infra.core import ApiList, Facts
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.objects import Object
 from mlops_infra.kube.pod import Pod
-from mlops_infra.pod.common.contract import ABOUT, LAUNCH_ACCOUNT
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID, PARENT, STARTS
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.jobs import ID, PARENT, STARTS
+from mlops_infra.pod.contract.names import ABOUT, LAUNCH_ACCOUNT
 
 __all__ = ["RUN_JOBS", "Runs", "is_chain", "is_launcher"]
 

@@ -21,8 +21,8 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.admission import WEBHOOKS
 from mlops_infra.operations.removal import MEMBERS, members_of
 from mlops_infra.phases.foreign_work import foreign_work_probe
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.jobs import ID
 
 __all__ = ["Situation", "look", "situation_probes"]
 

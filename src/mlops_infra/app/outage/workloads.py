@@ -9,7 +9,7 @@ from contextlib import suppress
 from mlops_infra.app.outage.endpoints import endpoint_of, start_seconds
 from mlops_infra.app.outage.leaving import Leaving, jobs_text
 from mlops_infra.app.outage.runs import RUN_JOBS, Runs
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import API, ApiList, Facts
 from mlops_infra.engine.errors import NoMajority
 from mlops_infra.errors import InfraError

@@ -5,8 +5,8 @@ from __future__ import annotations
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.serving import keys
+from mlops_infra.pod.contract import keys
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 
 __all__ = ["read_callers"]
 

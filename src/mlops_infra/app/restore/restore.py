@@ -43,7 +43,7 @@ from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.new_defaults import arriving_defaults
 from mlops_infra.app.site.record import FORMAT_FILE, format_in
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import Emit, Phase
 from mlops_infra.engine.connect import Master as Asked
 from mlops_infra.engine.interrupt import interruptible

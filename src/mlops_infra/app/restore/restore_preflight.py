@@ -13,7 +13,7 @@ from mlops_infra.app.backup.bundle import BundleError, Manifest
 from mlops_infra.app.restore.data_loss import DataLoss, compare
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster

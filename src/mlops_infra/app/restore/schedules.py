@@ -5,7 +5,7 @@ from __future__ import annotations
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.job import SCHEDULE
+from mlops_infra.pod.contract.jobs import SCHEDULE
 
 __all__ = ["pause_schedules"]
 

@@ -121,7 +121,7 @@ def _download(url: str, deadline: float) -> bytes:
     import http.client
     import urllib.request
 
-    from mlops_infra.pod.common.tls import CA_REMEDY, client_context, is_certificate_refused
+    from mlops_infra.common.tls import CA_REMEDY, client_context, is_certificate_refused
 
     try:
         # The model admits http(s) URLs only.

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from mlops_infra.app.smoke.full_checks import parse_output
 from mlops_infra.app.smoke.hosts import SmokeRun
 from mlops_infra.app.smoke.result import Output
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render import render
 from mlops_infra.resources.api_wait import LONGEST_WAIT

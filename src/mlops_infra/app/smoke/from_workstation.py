@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from mlops_infra.app.smoke.basic_checks import ProbeResult
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 
 __all__ = ["HERE", "can_reach", "families_at", "fetch", "prediction_at", "repeat"]
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.wait import attempts
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import API, ApiList
 from mlops_infra.doctor.evidence.objects import name_of
 from mlops_infra.kube.ingress_service import assigned_addresses

@@ -23,9 +23,9 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from mlops_infra.cache import cache_directory
+from mlops_infra.common.files import replace_file
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError
-from mlops_infra.files import replace_file
 from mlops_infra.model.sections.addons import Chart, UserAddon
 from mlops_infra.render.catalogue import HELM, HELM_VERSION, ArtifactError, download, fetch, helm_builds
 

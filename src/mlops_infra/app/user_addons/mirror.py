@@ -9,15 +9,15 @@ from typing import Any
 
 from mlops_infra.app.user_addons.helm import Helm, chart_path
 from mlops_infra.app.user_addons.prepare import prepare
+from mlops_infra.common.files import replace_file
+from mlops_infra.common.image_name import ImageName
 from mlops_infra.core import Emit
-from mlops_infra.files import replace_file
 from mlops_infra.mirror import Homes
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import MirrorError, Say, say_through
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
-from mlops_infra.pod.common.image_name import ImageName
 
 __all__ = ["add_image", "mirror_addons"]
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from cryptography import x509
 
+from mlops_infra.common.text import some_of
 from mlops_infra.model.checks.finding import ConfigFinding
-from mlops_infra.pod.common.text import some_of
 
 __all__ = ["KEYS", "check_ca_of_runs"]
 

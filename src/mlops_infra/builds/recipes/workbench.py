@@ -13,7 +13,7 @@ from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.releases.addons import addon_images
-from mlops_infra.pod.jobs.objects import with_python_of
+from mlops_infra.pod.contract.downloads import with_python_of
 from mlops_infra.render.catalogue import ArtifactError
 
 __all__ = ["RECIPE", "uv_images"]

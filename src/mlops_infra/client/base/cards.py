@@ -6,12 +6,12 @@ import time
 from dataclasses import dataclass
 
 from mlops_infra.client.base.session import ForbiddenError, Session
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.cards import Card, Holder, cards_of, holder_of
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.contract import known_fields
-from mlops_infra.pod.common.load import FRESH_SECONDS
-from mlops_infra.pod.common.store_needs import UNFINISHED_PODS
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.formats import known_fields
+from mlops_infra.pod.contract.load import FRESH_SECONDS
+from mlops_infra.pod.contract.store_needs import UNFINISHED_PODS
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from mlops_infra.client.base.login import NEW_GRANT
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.pod.common.notes import how_to_free_room, why_full
-from mlops_infra.pod.common.store_room import StoreRoom
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.store_room import StoreRoom
 
 
 @contextmanager

@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from mlops_infra.client.base.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.node import Node
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.folders import (
+from mlops_infra.pod.contract.folders import (
     ASK_FOR_DOCTOR,
     FAULTS,
     FOLDERS_MAP,
@@ -19,6 +18,7 @@ from mlops_infra.pod.common.folders import (
     folder_names,
     is_folder,
 )
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.trials import with_values
 
 

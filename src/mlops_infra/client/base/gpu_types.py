@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from decimal import Decimal
 from itertools import combinations
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT, Node
-from mlops_infra.pod.common.contract import Gpus, Recipe
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.order import Gpus
+from mlops_infra.pod.contract.recipe import Recipe
 
 WHOLE, SHARED = "nvidia.com/gpu", "nvidia.com/gpu.shared"
 _HOST_NAME = "kubernetes.io/hostname"

@@ -10,10 +10,10 @@ from itertools import count
 
 from mlops_infra.client.base.gpu_types import Used, gpu_types
 from mlops_infra.client.base.session import Session
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
-from mlops_infra.pod.common.job import ID
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.jobs import ID
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,13 +8,13 @@ from decimal import Decimal
 
 from mlops_infra.client.base.folders import nodes_with, whereabouts
 from mlops_infra.client.base.session import ForbiddenError, Session
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import Amounts, is_of_platform, matches, requests_of, used_on_nodes
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
-from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
 
 Taken = Mapping[str, Amounts]

@@ -11,7 +11,8 @@ from types import UnionType
 from typing import Any, Literal, get_args
 
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.common.contract import GATEWAY_PORT, METRICS_PORT, Recipe
+from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT
+from mlops_infra.pod.contract.recipe import Recipe
 
 Priority = Literal["low", "normal", "high"]
 _VARIABLE = re.compile(r"[A-Za-z_]\w*", re.ASCII)

@@ -21,12 +21,14 @@ import httpx
 import kr8s.asyncio
 
 from mlops_infra.client.base.login import NEW_GRANT, Login
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.kube.sizes import COMPACT
 from mlops_infra.pod.common.api import content_type, path_of
-from mlops_infra.pod.common.contract import SETTINGS_FILE, SETTINGS_MAP, NewerFormatError, Settings
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.formats import NewerFormatError
+from mlops_infra.pod.contract.names import SETTINGS_FILE, SETTINGS_MAP
+from mlops_infra.pod.contract.settings import Settings
 
 UPGRADE = "Ask your administrator for the wheel from `mlops-infra access client`, then run: uv tool install WHEEL"
 _REFUSED_BY_POLICY = re.compile(r"ValidatingAdmissionPolicy 'mlops-infra-\S+' with binding \S+ denied request: (.+)")

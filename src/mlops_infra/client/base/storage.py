@@ -7,9 +7,10 @@ from typing import Any
 
 from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.session import Session
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.common.store_room import USAGE_ROUTE
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.store_room import USAGE_ROUTE
 
 
 @dataclass(frozen=True, slots=True)

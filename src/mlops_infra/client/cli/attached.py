@@ -19,7 +19,7 @@ from mlops_infra.client.runs.submit import trials_of
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.pod.common.job import IMAGE_REMEDY
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.ui.errors import show
+from mlops_infra.terminal.errors import show
 
 
 def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = lambda: None) -> Run:

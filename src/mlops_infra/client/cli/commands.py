@@ -110,6 +110,6 @@ def docs(
                mlops docs distributed
                mlops docs serve
     """
-    from mlops_infra.ui.manual import show_manual
+    from mlops_infra.terminal.manual import show_manual
 
     show_manual(name, as_json=as_json)

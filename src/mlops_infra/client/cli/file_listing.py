@@ -7,8 +7,8 @@ from dataclasses import asdict
 
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.client.runs.saved_files import Listing
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.ui.console import style_for, table
+from mlops_infra.common.sizes import size_text
+from mlops_infra.terminal.console import style_for, table
 
 
 def show_listing(screen: Screen, id_: str, listing: Listing) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.client.base.log_decoder import LogDecoder
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.ui.console import is_terminal, style_for, table, width, write, write_json, write_output
+from mlops_infra.terminal.console import is_terminal, style_for, table, width, write, write_json, write_output
 
 if TYPE_CHECKING:
     from mlops_infra.client.base.folders import Folder
@@ -49,7 +49,7 @@ class Screen:
         """Shows an error that comes after the answer, if there is one. Returns the exit code."""
         if error is None:
             return ExitCode.DONE
-        from mlops_infra.ui.errors import show
+        from mlops_infra.terminal.errors import show
 
         show(error, err=sys.stderr)
         return error.exit_code

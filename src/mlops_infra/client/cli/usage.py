@@ -11,11 +11,11 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import Storage, storage_of
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.client.serving.weights_usage import Copy, list_copies
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.store_room import ASK_FOR_ROOM
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.pod.common.web import Json
-from mlops_infra.ui.console import style_for, table
+from mlops_infra.pod.contract.store_room import ASK_FOR_ROOM
+from mlops_infra.terminal.console import style_for, table
 
 
 def show_usage(screen: Screen, session: Session, days: int) -> None:

@@ -20,9 +20,9 @@ from mlops_infra.client.page.files import Downloads
 from mlops_infra.client.page.guard import Guard
 from mlops_infra.client.page.parts import Parts
 from mlops_infra.client.page.reads import Reading, Reads, as_infra_error
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import ConfigError, InfraError, UnreachableError, UsageError
-from mlops_infra.pod.common.contract import SETTINGS_MAP
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.names import SETTINGS_MAP
 
 _MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 """Python would take them from the registry of Windows, which is often wrong about scripts."""

@@ -7,10 +7,9 @@ from dataclasses import asdict
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.endpoints import endpoint_of, kept_templates
 from mlops_infra.client.serving.unready import program_status, unready_reasons
-from mlops_infra.pod.common.api import conditions
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
-from mlops_infra.pod.common.job import has_ended, is_leaving
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES
+from mlops_infra.pod.contract.jobs import conditions, has_ended, is_leaving
 from mlops_infra.pod.serving.switching import VERSION, version_of
 
 

@@ -16,8 +16,8 @@ from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import chosen_entries
 from mlops_infra.client.runs.waiting_files import notes_by_run
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.snapshots.history import Saved
 from mlops_infra.pod.snapshots.packs import checked
 from mlops_infra.pod.snapshots.restore import fetch_pack

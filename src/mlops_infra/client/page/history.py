@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 
 from mlops_infra.client.runs.runs import Run, run_in_mlflow
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import Json
 
 PAGE_SIZE = 50
 UNKNOWN = "unknown"

@@ -12,10 +12,11 @@ from threading import Lock
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.page.reads import Reads
 from mlops_infra.client.runs.runs import Run
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common import log
-from mlops_infra.pod.common.job import ID, has_ended
 from mlops_infra.pod.common.tracking import LOG_PART, log_name
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID, has_ended
 
 MOST_BYTES = 2**17
 MOST_LINES = 1000

@@ -21,10 +21,10 @@ from mlops_infra.client.runs.pod_access import is_allowed
 from mlops_infra.client.runs.runs import Run, all_runs, find_run, own_jobs, stop_with_children, under_way
 from mlops_infra.client.runs.schedules import list_schedules
 from mlops_infra.client.runs.submit import trials_of
-from mlops_infra.pod.common import load
-from mlops_infra.pod.common.job import ID
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.tracking import experiment_ids
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract import load
+from mlops_infra.pod.contract.jobs import ID
 
 PATIENCE = 3.0
 """A tab gets an answer after so many seconds, also if the platform has given none."""

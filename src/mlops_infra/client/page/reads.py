@@ -10,7 +10,7 @@ from typing import Any
 
 from mlops_infra.client.base.failures import explained
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.ui.errors import unexpected
+from mlops_infra.terminal.errors import unexpected
 
 FRESH_SECONDS = 2.5
 """How long a result is usually shared. A tab asks a little less often."""

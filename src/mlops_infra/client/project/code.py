@@ -10,8 +10,8 @@ from pathlib import Path
 
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.tree_files import Part
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.tracking import DAMAGED_CODE, Tracking, tags_of
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots.packs import SMALL, digest_of, in_parallel, write_entries

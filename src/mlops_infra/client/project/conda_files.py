@@ -11,8 +11,8 @@ from mlops_infra.client.project.conda_exports import for_conda_forge, for_linux,
 from mlops_infra.client.project.files import lenient_text_of, table_of, text_of, tool, upwards
 from mlops_infra.client.project.poetry import poetry_lines
 from mlops_infra.client.project.tree import Tree
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import ConfigError, UsageError
-from mlops_infra.pod.common.web import Json
 
 FORGE = "conda-forge"
 PIXI = "pixi:"

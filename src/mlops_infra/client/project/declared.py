@@ -13,8 +13,8 @@ from packaging.utils import canonicalize_name
 from mlops_infra.client.project.files import lenient_text_of, table_of, tool, upwards
 from mlops_infra.client.project.requirements import parsed
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.contract import Needs
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.recipe import Needs
 
 _Lists = dict[str, list[str]]
 """Requirements by the option of uv that chooses them, such as `--extra=train`."""

@@ -16,7 +16,7 @@ from mlops_infra.client.project.home_paths import paths_with_tilde
 from mlops_infra.client.project.laptop_paths import local_paths_in
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
-from mlops_infra.pod.common.secret_files import NAME_OF_A_CREDENTIAL, SETTINGS_TAG
+from mlops_infra.pod.contract.secret_files import NAME_OF_A_CREDENTIAL, SETTINGS_TAG
 
 _OF_THE_PLATFORM = re.compile(
     r"MLOPS_(RUN|POD|HOME|NAMESPACE|INSIDE)|MLFLOW_(TRACKING_\w+|REGISTRY_URI|RUN_ID|EXPERIMENT_ID|WORKSPACE)"

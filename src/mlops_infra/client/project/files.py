@@ -9,8 +9,8 @@ from pathlib import PurePosixPath
 
 from mlops_infra.client.project.decoding import decode, decode_leniently
 from mlops_infra.client.project.tree import Tree
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import ConfigError
-from mlops_infra.pod.common.web import Json
 
 
 def upwards(folder: str) -> Iterator[PurePosixPath]:

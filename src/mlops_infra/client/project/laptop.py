@@ -9,7 +9,7 @@ from mlops_infra.client.project.laptop_paths import notices_about_paths
 from mlops_infra.client.project.laptop_tools import notices_about_tools
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.unsent_settings import notices_about_readers
-from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.contract.recipe import Recipe
 
 
 def notices_about_laptop(tree: Tree, recipe: Recipe, env_files: EnvFiles) -> Iterator[str]:

@@ -12,7 +12,7 @@ from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_a
 from mlops_infra.client.project.home_paths import REST, START, missed_paths, statements_in
 from mlops_infra.client.project.shell_commands import Call, certain_calls
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.contract.recipe import Recipe
 
 _ANY_HOME = r"/(?:home|Users)/\w[\w.@-]*(?=/\w)"
 _NOT_USED = re.compile(r'''(?m)(?<!\S)#.*|"""[\s\S]*?"""|^\s*(source|\.) .*(activate|conda\.sh)''')

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from mlops_infra.client.project.files import lenient_text_of
 from mlops_infra.client.project.shell_commands import SOURCE, Call, certain_calls
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.contract.recipe import Recipe
 
 _ACTIVE = "The project's packages are installed and active already, so leave that out."
 _BY_NAME = "Leave out its folder. In a script's first line, write #!/usr/bin/env NAME."

@@ -15,10 +15,10 @@ from mlops_infra.client.project.requirements import parsed
 from mlops_infra.client.project.sources import Source
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.uv_project import versions_in
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.build_tools import way_to_nvcc
-from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.environment import local_part
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.pod.contract.recipe import Needs
 
 _COMPILED = re.compile(
     "flash-attn|deepspeed|mamba-ssm|causal-conv1d|torch-(scatter|sparse|cluster)|detectron2|pytorch3d"

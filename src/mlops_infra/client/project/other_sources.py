@@ -20,9 +20,9 @@ from mlops_infra.client.project.declared import declared_lines
 from mlops_infra.client.project.files import lenient_text_of, scripts_among, table_of, tool, upwards
 from mlops_infra.client.project.imports import Imports, imports_of
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.contract import Needs
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.providers import package_of
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.pod.contract.recipe import Needs
 
 _LIST = re.compile(r"(requirements?|\breqs)[^/]*(/[^/]+)?\.(txt|in)$", re.IGNORECASE)
 _OF_CONDA = re.compile(r"(^|/)(env|conda)[^/]*(/[^/]+)?\.ya?ml$|^[^/]*\.ya?ml$")

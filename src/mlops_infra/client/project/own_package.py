@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from mlops_infra.client.project.files import lenient_text_of, tool
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 _INSTALLS_ITSELF = re.compile(r"""pip3? install (-\S+ +)*["']?\.(?![\w./-])|setup\.py (install|develop)""")
 

@@ -13,7 +13,7 @@ from packaging.utils import canonicalize_name
 
 from mlops_infra.client.project.requirements import indexes_among
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.common.text import some_of
 
 _NOT_FOR_LINUX = re.compile(
     r"pywin32|pypiwin32|pywinpty|pywinhook|windows-curses|winsdk|winrt(-.*)?|wmi|win10toast|twisted-iocpsupport"

@@ -21,9 +21,9 @@ from mlops_infra.client.project.sources import find_source
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import Index
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.environment import OFFERED_AS_OF
 from mlops_infra.pod.common.providers import package_of
+from mlops_infra.pod.contract.recipe import Needs
 
 CONDA = "conda:"
 """The start of a value of --with that names a package of conda."""

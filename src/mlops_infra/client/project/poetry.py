@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.utils import canonicalize_name
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import ConfigError
-from mlops_infra.pod.common.web import Json
 
 if TYPE_CHECKING:
     from poetry.core.constraints.version import VersionConstraint

@@ -13,8 +13,8 @@ from mlops_infra.client.project.files import upwards
 from mlops_infra.client.project.sources import Source
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import PYTHONS, Index, NoAnswerError, Pin, pins_in_lock
+from mlops_infra.common.text import some_of
 from mlops_infra.errors import ConfigError
-from mlops_infra.pod.common.text import some_of
 
 DEFAULT = PYTHONS[0]
 WITH_IMAGE = ("3.10", "3.11", "3.12", "3.13", "3.14")

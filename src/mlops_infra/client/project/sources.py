@@ -31,9 +31,9 @@ from mlops_infra.client.project.other_sources import OtherSources, beside_script
 from mlops_infra.client.project.pip_exports import portable_lines
 from mlops_infra.client.project.poetry import poetry_lines, poetry_ranges
 from mlops_infra.client.project.tree import Tree
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import ConfigError, UsageError
-from mlops_infra.pod.common.contract import Needs
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.recipe import Needs
 
 _HEADER = re.compile(r"(?m)^# /// script[ \t]*\n((?:(?:#.*)?\n)+?)# ///[ \t]*$")
 _LIST, _CONDA = (".txt", ".in"), (".yml", ".yaml", "pixi.toml")

@@ -17,10 +17,10 @@ from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.project.decoding import decode_leniently, is_wide
 from mlops_infra.client.project.ignore_files import patterns_from_the_top, read_ignore_files
 from mlops_infra.client.project.tree_files import Files, Part
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.environment import CODE, SENT_FILES
-from mlops_infra.pod.common.secret_files import SECRET_NAME, SECRET_TEXTS, has_secret_text
-from mlops_infra.pod.common.text import size_text
+from mlops_infra.pod.contract.secret_files import SECRET_NAME, SECRET_TEXTS, has_secret_text
 
 LARGEST = 2 * 2**30
 _GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", ".pixi/", "mlruns/")

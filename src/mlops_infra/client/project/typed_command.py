@@ -12,8 +12,8 @@ from mlops_infra.client.project.assignments import ASSIGNMENT, conceal_values
 from mlops_infra.client.project.conda_files import PIXI, pixi_manifest, pixi_tables
 from mlops_infra.client.project.files import path_of
 from mlops_infra.client.project.tree import Tree
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import ConfigError, UsageError
-from mlops_infra.pod.common.web import Json
 
 _OF_A_SHELL = re.compile(r"[\s;&|<>$*`]")
 _DONE_ALREADY = re.compile(r"\b(poetry|pdm|pipenv) (run |install *&& *)")

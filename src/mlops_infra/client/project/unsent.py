@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
 from mlops_infra.client.project.tree import Tree, git
 from mlops_infra.client.project.unsent_settings import find_env_files, notices_about_env_files
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import is_inside, parents_of
 

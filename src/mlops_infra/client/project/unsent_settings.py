@@ -14,7 +14,7 @@ from mlops_infra.client.project.ignore_files import folders_around
 from mlops_infra.client.project.imports import imports_of
 from mlops_infra.client.project.shell_commands import SOURCE, certain_calls
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.common.text import some_of
 
 _NAME = re.compile(r"(?!.*\b(example|sample|template|dist|kubeconfig|swp|bak)\b)(\.env\..+|.*\.env)", re.IGNORECASE)
 _READS_THE_FILE = re.compile(r"""(?m)^[^#\n]*\b(dotenv_values\(|open\([^)\n]*\.env["'])""")

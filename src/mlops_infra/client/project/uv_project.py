@@ -14,7 +14,7 @@ from mlops_infra.client.project.files import table_of, toml, tool
 from mlops_infra.client.project.requirements import parsed
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import pod_markers
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 _OWN_PACKAGE = re.compile(r'(?m)^source = \{ (?:editable|virtual) = "([^"]*)" \}')
 _PACKAGE = "\n[[package]]\n"

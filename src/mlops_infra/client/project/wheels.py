@@ -25,7 +25,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
 from mlops_infra.client.project.requirements import parsed
-from mlops_infra.pod.common.tls import client_context
+from mlops_infra.common.tls import client_context
 
 PYPI = "https://pypi.org/simple"
 PYTHONS = ("3.13", "3.12", "3.14", "3.11", "3.10", "3.15", "3.9", "3.8")

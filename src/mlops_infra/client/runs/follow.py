@@ -16,12 +16,13 @@ from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import SAVING_GOES_ON, Run, run_of, with_notes, with_reasons
 from mlops_infra.client.runs.waiting_files import is_silent, notes_by_run
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import ExitCode, UnreachableError
 from mlops_infra.pod.common import log
-from mlops_infra.pod.common.contract import RESULT
-from mlops_infra.pod.common.job import ID, IS_SEEN, has_ended
 from mlops_infra.pod.common.tracking import LOG_PART, Tracking, log_name
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID, IS_SEEN, has_ended
+from mlops_infra.pod.contract.names import RESULT
 from mlops_infra.pod.jobs.last_files import needs_somebody
 
 

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from mlops_infra.client.base.session import Session
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.web import Json
 
 _REFUSED_WITHIN = 2
 """The seconds within which a node reports that nothing listens on a port."""

@@ -10,10 +10,10 @@ from functools import partial
 import httpx
 
 from mlops_infra.client.base.session import Session
+from mlops_infra.common.image_name import ImageName
+from mlops_infra.common.registry import Endpoint, HttpRequest, HttpResponse, Resolved, complete, look_up, origin_of
+from mlops_infra.common.tls import client_context
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.registry import Endpoint, HttpRequest, HttpResponse, Resolved, complete, look_up, origin_of
-from mlops_infra.pod.common.tls import client_context
 
 _TIMEOUT = httpx.Timeout(5, connect=1.5)
 _NAME = re.compile(r"[\w.-]+(:\d+)?(/[a-z0-9][a-z0-9._-]*)+(:\w[\w.-]*)?(@\w+:\w+)?", re.ASCII)

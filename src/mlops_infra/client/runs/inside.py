@@ -21,8 +21,9 @@ from mlops_infra.client.base.login import home
 from mlops_infra.client.project.files import lenient_text_of, path_of
 from mlops_infra.client.project.plan import shell_text
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.contract import Inside, StoredClient
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.contract.order import Inside
+from mlops_infra.pod.contract.recipe import StoredClient
 from mlops_infra.pod.jobs.children import derived_id
 
 PACKAGES = (
@@ -39,7 +40,7 @@ PACKAGES = (
 _PARTS = (
     "*.py",
     "py.typed",
-    *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")),
+    *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "common", "terminal", "render", "model")),
     "addons/workbench/release.toml",
 )
 _VERB = r"(run|serve|pull|ps|rollback|stop|logs|key)\b"

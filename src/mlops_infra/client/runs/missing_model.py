@@ -5,9 +5,10 @@ from __future__ import annotations
 import shlex
 from difflib import get_close_matches
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 NOT_FOUND = (400, 403, 404)
 """All may read every model. MLflow answers 403 for a name that it does not have."""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.kube.pod import Pod
-from mlops_infra.pod.common.contract import SHARED_CLAIM
+from mlops_infra.pod.contract.names import SHARED_CLAIM
 
 
 def mount_failures(session: Session, pods: Sequence[Pod]) -> dict[str, str]:

@@ -11,9 +11,9 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.forwarding import Forwarding, open_local_port
 from mlops_infra.client.runs.pod_access import may_use, refuse_ended, refuse_without_program
 from mlops_infra.client.runs.runs import Run, with_reasons
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.common.job import ID, RANK, is_leaving
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.jobs import ID, RANK, is_leaving
 
 _PAUSE = 2.0
 

@@ -33,14 +33,11 @@ from mlops_infra.client.runs.runs import (
     run_of,
 )
 from mlops_infra.client.runs.submit import Submission, recipe_of
+from mlops_infra.common.image_name import is_pinned
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.common.contract import (
-    PYTHON_LOCK,
-    Needs,
-    Recipe,
-)
-from mlops_infra.pod.common.image_name import is_pinned
-from mlops_infra.pod.common.job import PARENT
+from mlops_infra.pod.contract.jobs import PARENT
+from mlops_infra.pod.contract.names import PYTHON_LOCK
+from mlops_infra.pod.contract.recipe import Needs, Recipe
 from mlops_infra.pod.jobs.children import locks_of, without_origin
 from mlops_infra.pod.jobs.trials import read_trials
 

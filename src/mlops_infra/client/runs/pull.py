@@ -18,10 +18,11 @@ from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import JOURNALS, chosen_entries
 from mlops_infra.client.runs.staging import prepare, progress_reporter, staging, staging_name
 from mlops_infra.client.runs.waiting_files import notes_by_run
+from mlops_infra.common.text import some_of
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.contract import NewerFormatError, Recipe
-from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.contract.formats import NewerFormatError
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.snapshots.packs import (
     SMALL,
     PackError,

@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run, run_in_mlflow
 from mlops_infra.client.runs.waiting_files import is_silent, notes_by_run
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.common.job import PARENT_TAG
-from mlops_infra.pod.common.notes import DISCARDED, Note, ask_to_discard, write_note
+from mlops_infra.pod.common.notes import ask_to_discard
 from mlops_infra.pod.common.removal import (
     IS_NEEDED,
     PARTLY_REMOVED,
@@ -22,9 +22,11 @@ from mlops_infra.pod.common.removal import (
     models_in_outputs,
     note_removal,
 )
-from mlops_infra.pod.common.store_needs import Need, Query, UnreadableNeedsError, read_needs, run_in
 from mlops_infra.pod.common.tracking import tags_of
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import PARENT_TAG
+from mlops_infra.pod.contract.notes import DISCARDED, Note, write_note
+from mlops_infra.pod.contract.store_needs import Need, Query, UnreadableNeedsError, read_needs, run_in
 from mlops_infra.pod.jobs.trials import runs_tagged
 
 

@@ -11,7 +11,7 @@ from mlops_infra.client.runs.runs import Run, wait_until_saved
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.contract import NO_SAVE_LIMIT, Earlier, Recipe
+from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Earlier, Recipe
 
 _LIMIT_TAG = "mlops.save_limit"
 _FORMER_DEFAULT_LIMIT = 5 * 2**30

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
-from mlops_infra.pod.common.job import RANK, is_leaving
-from mlops_infra.pod.common.load import load_of
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.jobs import RANK, is_leaving
+from mlops_infra.pod.contract.load import load_of
 
 _Number = TypeVar("_Number", int, float)
 

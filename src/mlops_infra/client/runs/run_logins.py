@@ -10,9 +10,12 @@ from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.session import UPGRADE, Session
 from mlops_infra.client.runs.runs import own_jobs, run_of
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.contract import ORDER, NewerFormatError, Order, Recipe
-from mlops_infra.pod.common.job import PARENT_TAG, SCHEDULE
-from mlops_infra.pod.common.run_login import (
+from mlops_infra.pod.contract.formats import NewerFormatError
+from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE
+from mlops_infra.pod.contract.names import ORDER
+from mlops_infra.pod.contract.order import Order
+from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.run_login import (
     ACCESS_KEY,
     PASSWORD,
     SECRET_KEY,

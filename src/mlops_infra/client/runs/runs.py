@@ -20,14 +20,17 @@ from mlops_infra.client.runs.missing_model import NOT_FOUND, missing_model_error
 from mlops_infra.client.runs.mount_failures import mount_failures
 from mlops_infra.client.runs.run_load import load_fields
 from mlops_infra.client.runs.waiting_files import is_silent, most_pressing, notes_by_run, remedy_for
+from mlops_infra.common.durations import span_text
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.common.contract import ABOUT, ORDER, WITH_PROGRAM, Result
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.folders import CLAIM_PREFIX
-from mlops_infra.pod.common.job import (
+from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, experiment_ids, tags_of
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.folders import CLAIM_PREFIX
+from mlops_infra.pod.contract.jobs import (
     ID,
     PARENT_TAG,
     TIMED_OUT,
@@ -38,10 +41,10 @@ from mlops_infra.pod.common.job import (
     is_final,
     why_stopped_as_idle,
 )
-from mlops_infra.pod.common.notes import Note, read_notes
-from mlops_infra.pod.common.text import span_text
-from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, experiment_ids, tags_of
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.contract.names import ABOUT, ORDER
+from mlops_infra.pod.contract.notes import Note, read_notes
+from mlops_infra.pod.contract.order import Result
+from mlops_infra.pod.contract.recipe import WITH_PROGRAM
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
 from mlops_infra.pod.jobs.objects import GRACE

@@ -11,10 +11,12 @@ from dataclasses import dataclass, replace
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.waiting_files import most_pressing, notes_by_run, remedy_for
+from mlops_infra.common.durations import time_text
+from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import some_of
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.notes import Note
-from mlops_infra.pod.common.text import size_text, some_of, time_text
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import Note
 from mlops_infra.pod.snapshots.generations import late_names
 from mlops_infra.pod.snapshots.history import Commit, History, Saved
 from mlops_infra.pod.snapshots.home import is_in_home, with_tilde

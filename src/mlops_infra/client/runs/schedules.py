@@ -19,11 +19,13 @@ from mlops_infra.client.runs.inside import ClientArchive
 from mlops_infra.client.runs.resuming import without_default_limit
 from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
 from mlops_infra.client.runs.timetable import next_time
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.pod.common.contract import ORDER, Recipe, Result, job_name_of
-from mlops_infra.pod.common.job import SCHEDULE, STARTS, exit_code_of
-from mlops_infra.pod.common.programs_release import is_schedule_outdated
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.jobs import SCHEDULE, STARTS, exit_code_of
+from mlops_infra.pod.contract.names import ORDER, job_name_of
+from mlops_infra.pod.contract.order import Result
+from mlops_infra.pod.contract.programs_release import is_schedule_outdated
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import stop_jobs
 from mlops_infra.pod.jobs.schedule import (

@@ -21,9 +21,9 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.pod_access import may_use, refuse_ended, refuse_without_program
 from mlops_infra.client.runs.runs import Run, find_run, own_jobs, run_of, with_reasons
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.common.contract import TOOLS_CLAIM
-from mlops_infra.pod.common.job import ID, RANK, is_leaving, state_of
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID, RANK, is_leaving, state_of
+from mlops_infra.pod.contract.names import TOOLS_CLAIM
 
 
 @dataclass(frozen=True)

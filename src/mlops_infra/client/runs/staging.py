@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from mlops_infra.client.base.login import home
-from mlops_infra.pod.common.text import size_text
+from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.snapshots.packs import SMALL, Progress, digest_of, remove
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry, parents_of
 

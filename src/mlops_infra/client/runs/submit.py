@@ -31,26 +31,21 @@ from mlops_infra.client.runs.runs import (
     run_of,
 )
 from mlops_infra.client.runs.schedules import store_programs
+from mlops_infra.common.image_name import is_pinned
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.full_disks import with_room
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
-from mlops_infra.pod.common.contract import (
-    NO_SAVE_LIMIT,
-    RUN_ACCOUNT,
-    Gpus,
-    Identity,
-    Inside,
-    NewerFormatError,
-    Order,
-    Recipe,
-    Rollout,
-)
-from mlops_infra.pod.common.folders import folder_names, is_folder
-from mlops_infra.pod.common.image_name import is_pinned
-from mlops_infra.pod.common.job import PARENT_TAG, SCHEDULE_TAG, RunError
-from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.folders import folder_names, is_folder
+from mlops_infra.pod.contract.formats import NewerFormatError
+from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
+from mlops_infra.pod.contract.names import RUN_ACCOUNT
+from mlops_infra.pod.contract.order import Gpus, Identity, Inside, Order, Rollout
+from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Recipe
+from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import record, recorded
 from mlops_infra.pod.jobs.gpu_memory import with_memory

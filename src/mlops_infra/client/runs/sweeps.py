@@ -9,7 +9,7 @@ from itertools import product
 
 from mlops_infra.client.base.run_options import Options, check_type
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.common.contract import Sweep
+from mlops_infra.pod.contract.recipe import Sweep
 from mlops_infra.pod.jobs.trials import names_in
 
 MOST_RUNS, USUAL_AT_MOST = 1000, 4

@@ -13,7 +13,7 @@ from cronsim import CronSim, CronSimError
 
 from mlops_infra.client.base.run_options import check_words, seconds_of
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.common.contract import Timetable
+from mlops_infra.pod.contract.recipe import Timetable
 
 _DAY = 86400
 _NAMED = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}

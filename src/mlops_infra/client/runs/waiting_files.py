@@ -6,7 +6,8 @@ import time
 from collections.abc import Sequence
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.pod.common.notes import OTHERS_FILL_DISK, Note, how_to_free_room, read_notes
+from mlops_infra.pod.common.notes import how_to_free_room
+from mlops_infra.pod.contract.notes import OTHERS_FILL_DISK, Note, read_notes
 from mlops_infra.pod.jobs.last_files import needs_somebody
 from mlops_infra.pod.jobs.objects import GRACE
 

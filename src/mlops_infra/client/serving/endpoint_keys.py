@@ -11,15 +11,13 @@ from dataclasses import dataclass
 
 from mlops_infra.client.base.session import ExistsError, Session
 from mlops_infra.client.serving.endpoints import keys_secret
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.common.api import conditions
-from mlops_infra.pod.common.contract import METRICS_PORT
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import is_leaving
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract import keys
+from mlops_infra.pod.contract.endpoints import ENDPOINT, has_helper
+from mlops_infra.pod.contract.jobs import conditions, is_leaving
+from mlops_infra.pod.contract.names import METRICS_PORT
 from mlops_infra.pod.jobs.objects import manifest
-from mlops_infra.pod.serving import keys
-from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import INGRESS_DELAY
 
 _CALLER = re.compile(r"[a-z0-9]([a-z0-9_-]{0,48}[a-z0-9])?")

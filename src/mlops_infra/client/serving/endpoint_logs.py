@@ -10,11 +10,10 @@ from typing import NoReturn
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.endpoints import endpoint_named
 from mlops_infra.client.serving.unready import program_status
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.endpoints import ENDPOINT, has_helper
 from mlops_infra.pod.serving.health import RESTARTED
-from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import VERSION
 
 _USUAL_TAIL = 200

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from typing import Literal
 
-from mlops_infra.pod.common.contract import ADMIN_SOCKET, GATEWAY_PORT, KEY_MAP, LOADED, LOG_SOCKET, Gateway
+from mlops_infra.pod.contract.names import ADMIN_SOCKET, GATEWAY_PORT, KEY_MAP, LOADED, LOG_SOCKET
+from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.serving.request_log import FORMAT
 
 Program = Literal["model", "engine", "http", "grpc"]

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from mlops_infra.pod.common.contract import METRICS_PORT
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.names import METRICS_PORT
 
 _GRACE = 15
 """The seconds for preStop and SIGTERM before a restart. With the pod's own they would wait for requests that hang."""

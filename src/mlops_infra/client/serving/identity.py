@@ -8,9 +8,9 @@ from mlops_infra.client.project.assignments import VALUE_PREFIX
 from mlops_infra.client.runs.credentials import credentials_of
 from mlops_infra.client.runs.submit import Submission
 from mlops_infra.client.serving.serving_objects import Serving
-from mlops_infra.pod.common.contract import Rollout
-from mlops_infra.pod.common.image_name import is_pinned
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.image_name import is_pinned
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.serving.content import digest_of_values
 
 _HIDES_VALUES = "mlops/hides-values"

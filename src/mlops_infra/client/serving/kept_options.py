@@ -16,9 +16,10 @@ from mlops_infra.client.runs.submit import recipe_of
 from mlops_infra.client.serving.language_models import is_language_model
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 from mlops_infra.client.serving.serving_objects import OPTIONS
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.endpoint_labels import SERVES
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.endpoints import SERVES
 from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.serving.switching import version_of
 

@@ -16,11 +16,12 @@ from mlops_infra.client.serving.engine_words import has_option
 from mlops_infra.client.serving.llama_cpp import PROJECTOR_OPTIONS, LlamaCpp
 from mlops_infra.client.serving.model_files import MODELS, ModelFiles
 from mlops_infra.client.serving.vllm import can_split, path_on_vllm, with_vllm
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.pod.common.contract import Needs, Recipe, Settings
-from mlops_infra.pod.common.endpoint_labels import SERVES
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.endpoints import SERVES
+from mlops_infra.pod.contract.recipe import Needs, Recipe
+from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.serving.content import CONTENT
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, EXAMPLES, RERANK, TRANSCRIPTIONS
 

@@ -14,7 +14,7 @@ from mlops_infra.client.serving.engine_words import has_option, values_of
 from mlops_infra.client.serving.model_files import ModelFiles
 from mlops_infra.errors import UsageError
 from mlops_infra.kube.objects import quantity
-from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, RERANK
 
 LLAMA_CPP = "ghcr.io/ggml-org/llama.cpp:server-b9445"

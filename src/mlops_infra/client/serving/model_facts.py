@@ -8,8 +8,8 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
 from mlops_infra.client.serving.gguf_header import Header, read_header
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.serving.first_request import CHAT, COMPLETIONS, EMBEDDINGS, RERANK, TRANSCRIPTIONS
 
 MOST_READ = 64 * 2**20

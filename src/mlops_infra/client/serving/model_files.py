@@ -17,13 +17,14 @@ import httpx
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.model_facts import MOST_READ, Facts, Folder, facts_of_config, facts_of_gguf
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.text import some_of
+from mlops_infra.common.tls import CA_REMEDY, client_context, is_certificate_refused
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.pod.common.contract import Weights
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.s3 import Entry
-from mlops_infra.pod.common.text import some_of
-from mlops_infra.pod.common.tls import CA_REMEDY, client_context, is_certificate_refused
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.recipe import Weights
 from mlops_infra.pod.node_cache.source import Source
 from mlops_infra.pod.node_cache.weights import GATED_REMEDY, PUBLIC_HUB
 

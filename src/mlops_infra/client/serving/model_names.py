@@ -10,9 +10,9 @@ from mlops_infra.client.serving.engine_words import split_off, values_of
 from mlops_infra.client.serving.language_models import is_language_model
 from mlops_infra.client.serving.model_files import served_name
 from mlops_infra.client.serving.vllm import NAMES_OPTION
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.endpoint_labels import SERVES
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.endpoints import SERVES
+from mlops_infra.pod.contract.recipe import Recipe
 
 _EARLIER = "MLOPS_EARLIER_MODEL_NAMES"
 """The variable in which each version hands the names on to the next, the oldest first."""

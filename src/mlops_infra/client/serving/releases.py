@@ -39,13 +39,13 @@ from mlops_infra.client.serving.model_files import model_files, name_in
 from mlops_infra.client.serving.model_names import with_names
 from mlops_infra.client.serving.served_model import MODEL_PORT, model_recipe
 from mlops_infra.client.serving.serving_objects import Serving, Version, gateway_image, rollout_of
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
-from mlops_infra.pod.common.contract import Rollout
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import ROUTING
 

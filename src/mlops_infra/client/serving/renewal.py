@@ -11,13 +11,13 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.schedules import store_programs, unchanged_since
 from mlops_infra.client.serving.endpoints import deployment_named, releases_under_way
 from mlops_infra.client.serving.renewed_template import renewed_template
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.api import conditions
-from mlops_infra.pod.common.job import is_leaving
-from mlops_infra.pod.common.programs_release import RENEWING, has_older_programs, is_endpoint_outdated
-from mlops_infra.pod.common.web import Json
-from mlops_infra.pod.serving.replicas import ready_among, why_broken, why_unscheduled
-from mlops_infra.pod.serving.switching import RECREATE, ROLLING, annotating, is_rolled_out, version_of
+from mlops_infra.pod.contract.endpoints import RECREATE, ROLLING, is_rolled_out, why_unscheduled
+from mlops_infra.pod.contract.jobs import conditions, is_leaving
+from mlops_infra.pod.contract.programs_release import RENEWING, has_older_programs, is_endpoint_outdated
+from mlops_infra.pod.serving.replicas import ready_among, why_broken
+from mlops_infra.pod.serving.switching import annotating, version_of
 
 _BEFORE = "mlops/before-renewal"
 """The annotation of a Deployment with its earlier pod template, until the renewal has ended."""

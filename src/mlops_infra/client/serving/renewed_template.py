@@ -18,14 +18,15 @@ from mlops_infra.client.serving.kept_options import Earlier
 from mlops_infra.client.serving.language_models import is_language_model
 from mlops_infra.client.serving.served_model import MODEL_PORT
 from mlops_infra.client.serving.serving_objects import Serving, Version, rollout_of
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.guarantees import PERSON
-from mlops_infra.pod.common.contract import KEY_MAP, Gpus, Recipe
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper
+from mlops_infra.pod.contract.names import KEY_MAP
+from mlops_infra.pod.contract.order import Gpus
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.folder_mounts import mounted_folders
 from mlops_infra.pod.jobs.objects import own_program
-from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import STORED, version_of
 from mlops_infra.pod.snapshots.restore import digest_of_file
 

@@ -15,20 +15,17 @@ from mlops_infra.client.serving.endpoints import (
     stop_releases,
 )
 from mlops_infra.client.serving.kept_options import Earlier
+from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper, is_recreating, is_rolled_out
+from mlops_infra.pod.contract.keys import DEFAULT_ENTRY, caller_of
 from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, changed_data, withdrawing, withdrawn_from
-from mlops_infra.pod.serving.keys import DEFAULT_ENTRY, caller_of
-from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import (
     INGRESS_DELAY,
     adjust,
     annotating,
     conclude,
     exclude_each_other,
-    is_recreating,
-    is_rolled_out,
     previous_of,
     rescale,
     switch,

@@ -17,8 +17,9 @@ from mlops_infra.client.project.sources import with_conda_file
 from mlops_infra.client.runs.runs import model_version
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import quantity
-from mlops_infra.pod.common.contract import Needs, Recipe, ServedModel
 from mlops_infra.pod.common.tracking import Tracking, artifact_path
+from mlops_infra.pod.contract.order import ServedModel
+from mlops_infra.pod.contract.recipe import Needs, Recipe
 from mlops_infra.pod.jobs.objects import own_program
 
 MODEL_PORT = 8080

@@ -9,24 +9,17 @@ from dataclasses import dataclass
 from mlops_infra.client.serving import gateway
 from mlops_infra.client.serving.gateway import Program
 from mlops_infra.client.serving.healing import leave_lost_nodes_early, program_probes
+from mlops_infra.common.image_name import pull_policy
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.model.releases.addons import addon_images
-from mlops_infra.pod.common.contract import (
-    GATEWAY_PORT,
-    METRICS_PORT,
-    OWN_LOGIN,
-    SERVING_LOGIN,
-    SHARED_CLAIM,
-    Gateway,
-    Gpus,
-    Recipe,
-    Rollout,
-    Settings,
-)
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
-from mlops_infra.pod.common.image_name import pull_policy
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.downloads import with_python_of
+from mlops_infra.pod.contract.endpoints import ENDPOINT, LONGEST_WAIT, ROLLING, SERVES
+from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT, OWN_LOGIN, SERVING_LOGIN, SHARED_CLAIM
+from mlops_infra.pod.contract.order import Gateway, Gpus, Rollout
+from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.jobs.folder_mounts import add_folders_to_replica
 from mlops_infra.pod.jobs.objects import (
     container,
@@ -37,11 +30,9 @@ from mlops_infra.pod.jobs.objects import (
     pod,
     resources,
     site_variables,
-    with_python_of,
 )
 from mlops_infra.pod.jobs.variables import refer_to_secret, stored_things_in
-from mlops_infra.pod.serving.counts import LONGEST_WAIT
-from mlops_infra.pod.serving.switching import NGINX, ROLLING, ROUTING, SCALE, STORED, VERSION
+from mlops_infra.pod.serving.switching import NGINX, ROUTING, SCALE, STORED, VERSION
 
 OPTIONS = "mlops/options"
 """The annotation of an endpoint's pods with the options that `--keep` reuses."""

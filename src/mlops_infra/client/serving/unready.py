@@ -6,13 +6,13 @@ from collections.abc import Sequence
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.endpoints import Endpoint
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_node
-from mlops_infra.pod.common.api import conditions
-from mlops_infra.pod.common.job import has_ended, is_leaving
-from mlops_infra.pod.common.web import Json
-from mlops_infra.pod.serving.replicas import why_broken, why_unscheduled
+from mlops_infra.pod.contract.endpoints import why_unscheduled
+from mlops_infra.pod.contract.jobs import conditions, has_ended, is_leaving
+from mlops_infra.pod.serving.replicas import why_broken
 
 
 def unready_reasons(session: Session, endpoints: Sequence[Endpoint]) -> dict[str, str]:

@@ -8,8 +8,8 @@ from dataclasses import replace
 from mlops_infra.client.serving.engine_words import has_option
 from mlops_infra.client.serving.model_facts import Facts
 from mlops_infra.client.serving.model_files import ModelFiles
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, RERANK, TRANSCRIPTIONS
 
 VLLM = "docker.io/vllm/vllm-openai:v0.33.0"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import posixpath
 import re
 
+from mlops_infra.common.sizes import size_text
 from mlops_infra.core import Command, Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.eviction import reserve_in_shell
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.preflight.data_paths import data_paths
-from mlops_infra.pod.common.text import size_text
 from mlops_infra.render import render
 
 __all__ = ["largest_lines", "largest_probe"]

@@ -6,14 +6,14 @@ import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from mlops_infra.common.text import some_of
 from mlops_infra.core import ApiList, Command, Facts
 from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.kube.objects import Object
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.common.contract import NOTES_MAP
-from mlops_infra.pod.common.notes import Note, read_notes
-from mlops_infra.pod.common.text import some_of
+from mlops_infra.pod.contract.names import NOTES_MAP
+from mlops_infra.pod.contract.notes import Note, read_notes
 
 __all__ = ["FOLDERS", "NOTES", "SAVE_THEM", "Waiting", "loss_findings", "noted", "on_disk"]
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Iterator
 
+from mlops_infra.common.sizes import size_text
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.preflight.data_paths import SYSTEM, DataDisk, data_disks
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.report import HostReport
 from mlops_infra.phases.preflight.used_hosts import bind_command, containerd_root
-from mlops_infra.pod.common.text import size_text
 
 __all__ = ["room_findings"]
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
+from mlops_infra.common.image_name import ImageName
+from mlops_infra.common.registry import origin_of
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.capabilities import RunsOnHosts
 from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.host.proxy import proxy_of
-from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.registry import origin_of
 
 __all__ = ["download_servers", "mirror_of"]
 

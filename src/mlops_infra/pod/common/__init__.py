@@ -1,1 +1,1 @@
-"""What all programs in pods share: the clients for HTTP, Kubernetes, S3 and MLflow, the contract, and shipping."""
+"""What all programs in pods share: the clients for HTTP, Kubernetes, S3 and MLflow."""

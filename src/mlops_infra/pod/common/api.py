@@ -10,7 +10,8 @@ from typing import Any
 from urllib.error import HTTPError, URLError
 from urllib.parse import quote, urlencode
 
-from mlops_infra.pod.common.web import Json, RequestError, Server, address
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.web import RequestError, Server, address
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 GROUPS = {
@@ -39,12 +40,6 @@ def content_type(method: str, body: object) -> str:
     if method != "PATCH":
         return "application/json"
     return "application/json-patch+json" if isinstance(body, list) else "application/merge-patch+json"
-
-
-def conditions(resource: Json) -> dict[str, Json]:
-    """Returns the conditions of an object that hold, by type."""
-    listed = resource.get("status", {}).get("conditions", ())
-    return {condition["type"]: condition for condition in listed if condition["status"] == "True"}
 
 
 class Api:

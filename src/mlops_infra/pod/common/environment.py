@@ -15,9 +15,9 @@ from tempfile import TemporaryDirectory
 from urllib.parse import parse_qs
 
 from mlops_infra.pod.common import build_tools
-from mlops_infra.pod.common.contract import Needs
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.uv_program import Uv, UvError
+from mlops_infra.pod.contract.recipe import Needs
 
 WORK = Path("/work")
 CODE, CONTROL = WORK / "code", WORK / ".mlops"

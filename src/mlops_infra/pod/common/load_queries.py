@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass
 from pathlib import PurePath, PurePosixPath
 
-from mlops_infra.pod.common.load import GpuLoad
+from mlops_infra.pod.contract.load import GpuLoad
 
 CGROUP = PurePosixPath("/sys/fs/cgroup")
 END_OF_ANSWER = "end"

@@ -8,12 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.pod.common.api import Api, conditions
-from mlops_infra.pod.common.web import Json
-
-
-def is_lost(pod: Json) -> bool:
-    return conditions(pod).get("DisruptionTarget", {}).get("reason") == "DeletionByTaintManager"
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.contract.jobs import is_lost
 
 
 def free_lost_pods(api: Api, pods: Iterable[Json]) -> list[str]:

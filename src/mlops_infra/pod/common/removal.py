@@ -8,11 +8,13 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from mlops_infra.pod.common.model_sources import runs_with_results_in
-from mlops_infra.pod.common.store_needs import Need
-from mlops_infra.pod.common.text import some_of, time_text
+from mlops_infra.common.durations import time_text
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.model_sources import runs_with_results_in
+from mlops_infra.pod.contract.store_needs import Need
 
 REMOVE_ROUTE = "/api/2.0/mlops/remove"
 REMOVED = "mlops.removed"

@@ -1,4 +1,4 @@
-"""Signs requests to an S3 store, and lists, reads and writes a bucket.
+"""Lists, reads and writes a bucket.
 
 The images have no S3 client, and another container would delay the start of a run by seconds.
 """
@@ -7,13 +7,10 @@ from __future__ import annotations
 
 import base64
 import errno
-import hashlib
-import hmac
 import io
 import re
 import shutil
 import threading
-import time
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -23,7 +20,8 @@ from urllib.parse import quote, unquote, unquote_plus, urlencode, urlsplit
 from urllib.request import getproxies, proxy_bypass
 from xml.etree import ElementTree
 
-from mlops_infra.pod.common.tls import client_context
+from mlops_infra.common.s3_signature import region_of, signed
+from mlops_infra.common.tls import client_context
 from mlops_infra.pod.common.web import RequestError, repeated
 
 
@@ -33,44 +31,12 @@ class Entry(NamedTuple):
     size: int
 
 
-def signed(
-    login: Mapping[str, str],
-    host: str,
-    path: str,
-    query: str,
-    *,
-    method: str = "GET",
-    more: Mapping[str, str] | None = None,
-    body: bytes = b"",
-) -> dict[str, str]:
-    """Returns the headers of a request, with AWS Signature Version 4. `login` has AWS's variables."""
-    digest = hashlib.sha256(body).hexdigest()
-    moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    scope = f"{moment[:8]}/{_region(login)}/s3/aws4_request"
-    headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": moment, **(more or {})}
-    if token := login.get("AWS_SESSION_TOKEN"):
-        headers["x-amz-security-token"] = token
-    headers = dict(sorted(headers.items()))
-    names = ";".join(headers)
-    request = "\n".join((method, path, query, *map(":".join, headers.items()), "", names, digest))
-    text = "\n".join(("AWS4-HMAC-SHA256", moment, scope, hashlib.sha256(request.encode()).hexdigest()))
-    key = f"AWS4{login['AWS_SECRET_ACCESS_KEY']}".encode()
-    for part in (*scope.split("/"), text):
-        key = hmac.digest(key, part.encode(), "sha256")
-    fields = f"Credential={login['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
-    return headers | {"Authorization": f"AWS4-HMAC-SHA256 {fields}"}
-
-
-def _region(login: Mapping[str, str]) -> str:
-    return login.get("AWS_REGION") or login.get("AWS_DEFAULT_REGION") or "us-east-1"
-
-
 class Bucket:
     """A bucket of the store that the AWS variables name. Each thread keeps a connection. Raises RequestError."""
 
     def __init__(self, name: str, variables: Mapping[str, str], retry_seconds: float) -> None:
         self._login, self._retry_seconds, self._own = dict(variables), retry_seconds, threading.local()
-        endpoint = variables.get("AWS_ENDPOINT_URL") or f"https://s3.{_region(variables)}.amazonaws.com"
+        endpoint = variables.get("AWS_ENDPOINT_URL") or f"https://s3.{region_of(variables)}.amazonaws.com"
         self.url = f"{endpoint.rstrip('/')}/{name}"
         self._parts = urlsplit(self.url)
 

@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.direct_transfers import DirectTransfers
-from mlops_infra.pod.common.web import Json, RequestError, Server
+from mlops_infra.pod.common.web import RequestError, Server
 
 LOG_PART = 2**20
 """A log is stored in files of this many bytes, so that only the last one is uploaded again."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from mlops_infra.pod.common.job import DISK_REMEDY, RunError
+from mlops_infra.pod.contract.downloads import end_of
 
 NO_TORCH = "torch<0"
 """A constraint that fails each isolated build that asks for torch."""
@@ -51,11 +52,6 @@ class UvError(RunError):
         if re.search("not found in the package registry|no version of|Failed to fetch", self.said):
             return f"{remedy} If they are right, ask your administrator whether the package index has them."
         return remedy
-
-
-def end_of(day: str) -> str:
-    """Returns the last moment of a day in UTC. uv would take a day alone in the machine's time zone."""
-    return f"{day}T23:59:59Z"
 
 
 @dataclass(frozen=True)

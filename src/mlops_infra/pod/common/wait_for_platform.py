@@ -9,12 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
-from mlops_infra.pod.common.contract import LOGIN_FOLDER
 from mlops_infra.pod.common.job import Job
-from mlops_infra.pod.common.notes import FULL_STORE, LOGIN_IS_REFUSED, Note, obstacle, read_notes
-from mlops_infra.pod.common.run_login import TICKET_VARIABLE, USER
+from mlops_infra.pod.common.notes import obstacle
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.names import LOGIN_FOLDER
+from mlops_infra.pod.contract.notes import FULL_STORE, LOGIN_IS_REFUSED, Note, read_notes
+from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, USER
 
 _RETRIED_EVERY = 5
 _WITH_GPUS = 120

@@ -18,9 +18,8 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
-from mlops_infra.pod.common.tls import REFUSED, client_context, is_certificate_refused
+from mlops_infra.common.tls import REFUSED, client_context, is_certificate_refused
 
-Json = dict[str, Any]
 _Answer = TypeVar("_Answer")
 
 

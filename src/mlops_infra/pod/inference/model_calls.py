@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 
 class Request(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 from mlflow.pyfunc import scoring_server
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.inference.model_calls import Call, RefusedError, Request
 
 

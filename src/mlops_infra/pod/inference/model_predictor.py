@@ -21,8 +21,9 @@ from typing import Any
 
 import mlflow.pyfunc
 
-from mlops_infra.pod.common.contract import BATCH_HINT, ServedModel
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.names import BATCH_HINT
+from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference import model_batches
 from mlops_infra.pod.inference.model_calls import Answer, Call, RefusedError, Request, as_valid_json
 from mlops_infra.pod.inference.model_invocations import Invocations

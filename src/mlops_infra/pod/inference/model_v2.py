@@ -11,8 +11,8 @@ import numpy as np
 import pandas as pd
 from mlflow.utils.proto_json_utils import NumpyEncoder
 
-from mlops_infra.pod.common.contract import ServedModel
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference.model_calls import Call, Request
 
 _TYPES = {"BOOL": "bool", "BYTES": "object", **{f"FP{bits}": f"float{bits}" for bits in (16, 32, 64)}}

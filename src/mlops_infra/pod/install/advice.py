@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from mlops_infra.pod.common import providers
 from mlops_infra.pod.common.build_tools import way_to_nvcc
-from mlops_infra.pod.common.contract import Recipe
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, OFFERED_AS_OF, UNKNOWN_DAY
 from mlops_infra.pod.common.job import DISK_REMEDY
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, Gpu, gpus_in, torch_for, torch_remedy
 
 DISK_IS_FULL = b"No space left on device"

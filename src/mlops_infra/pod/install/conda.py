@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import platform
 import re
 import subprocess
 import tarfile
@@ -16,18 +15,13 @@ from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from mlops_infra.pod.common.contract import Needs
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.tls import REFUSED
 from mlops_infra.pod.common.job import DISK_REMEDY, RunError
-from mlops_infra.pod.common.tls import REFUSED
-from mlops_infra.pod.common.web import Json, RequestError, Server
+from mlops_infra.pod.common.web import RequestError, Server
+from mlops_infra.pod.contract.downloads import PUBLIC, micromamba_package
+from mlops_infra.pod.contract.recipe import Needs
 
-PUBLIC = "https://conda.anaconda.org"
-"""Where the channels are. A lock has these addresses, so that it outlives a site's mirror."""
-_MICROMAMBA = {
-    "x86_64": ("linux-64", "8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd"),
-    "aarch64": ("linux-aarch64", "e705ffeed90ce0659eb546e4b1e1028c9eaf0bc9cc854867b19ac5ce0ba5852f"),
-}
-"""By machine, conda's name of the platform and the SHA-256 of the package."""
 _UNTRUSTED = "Ask your administrator to add the CA of the site's proxy or mirror to `workbench.ca_file`."
 _UNREACHABLE = (
     "Ask your administrator whether the nodes reach conda's channels. An offline site needs `mirror add --project` "
@@ -37,12 +31,6 @@ _OPEN_ENDED = re.compile(r"(?:[\w/-]+::)?([\w.-]+) *(?:>=? *[\w.]+|\*)?")
 _BREAKING = ("mkl", "numpy", "setuptools")
 """Dependencies whose later versions are known to break old packages that allow them."""
 _ACTIVATE = 'for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do . "$script"; done >&2; env -0'
-
-
-def micromamba_package() -> tuple[str, str]:
-    """Returns the path of micromamba's package below PUBLIC, and its SHA-256."""
-    subdirectory, digest = _MICROMAMBA[platform.machine()]
-    return f"conda-forge/{subdirectory}/micromamba-2.9.0-0.tar.bz2", digest
 
 
 def python_of(locked: str) -> str:

@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from mlops_infra.pod.common.contract import Recipe
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.install.cuda import OTHER_GPU, Gpu, cuda_of, gpus_in, torch_remedy
 
 _CUDA_LIBRARIES = r"(?m)^(nvidia-\S+-cu\d|cuda-toolkit)|/(cuda-version|cudatoolkit)-"

@@ -16,10 +16,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from mlops_infra.pod.common import environment
-from mlops_infra.pod.common.contract import Needs, StoredClient
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, SENT_FILES, WORK
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.contract.recipe import Needs, StoredClient
 from mlops_infra.pod.node_cache import cache
 
 ACTIVATION = (

@@ -13,12 +13,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.pod.common import environment
-from mlops_infra.pod.common.contract import CONDA_LOCK, CONDA_MIRROR, PYTHON_LOCK, Needs, Order
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, OFFERED_AS_OF, WORK
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.common.wait_for_platform import Waiting
+from mlops_infra.pod.contract.downloads import PUBLIC, micromamba_package
+from mlops_infra.pod.contract.names import CONDA_LOCK, CONDA_MIRROR, PYTHON_LOCK
+from mlops_infra.pod.contract.order import Order
+from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.install import cloning, conda, cuda, stored_environment
 from mlops_infra.pod.install.builds import Installer, settings_of_builds
 from mlops_infra.pod.install.frameworks import check_frameworks
@@ -141,8 +144,8 @@ class Installation:
     @contextmanager
     def _micromamba(self) -> Iterator[conda.Micromamba]:
         """Yields the node's micromamba, which one pod uses at a time."""
-        with cache.entry("environments", conda.micromamba_package()[1], cache.CACHE, self.say) as folder:
-            yield conda.Micromamba(folder, os.environ.get(CONDA_MIRROR, conda.PUBLIC).rstrip("/"))
+        with cache.entry("environments", micromamba_package()[1], cache.CACHE, self.say) as folder:
+            yield conda.Micromamba(folder, os.environ.get(CONDA_MIRROR, PUBLIC).rstrip("/"))
 
     def _resolve_conda(self) -> str:
         # Without this the solver, which sees no GPU in this container, would choose builds for the CPU.

@@ -13,8 +13,14 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.common.image_name import is_pinned
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import (
+from mlops_infra.pod.common.text import say
+from mlops_infra.pod.common.tracking import PROOF_TAG, Tracking, artifact_path, tags_of
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
+from mlops_infra.pod.contract.names import (
     ABOUT,
     CONDA_LOCK,
     LAUNCH_ACCOUNT,
@@ -22,18 +28,11 @@ from mlops_infra.pod.common.contract import (
     RUN_ACCOUNT,
     SETTINGS_FILE,
     SITE_FOLDER,
-    Gpus,
-    Identity,
-    Order,
-    Recipe,
-    Settings,
 )
-from mlops_infra.pod.common.image_name import is_pinned
-from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
-from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
-from mlops_infra.pod.common.text import say
-from mlops_infra.pod.common.tracking import PROOF_TAG, Tracking, artifact_path, tags_of
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.contract.order import Gpus, Identity, Order
+from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, add_ticket
+from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.gpu_memory import with_memory
 from mlops_infra.pod.jobs.images import NodeLookup

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.pod.common.job import RunError, state_of
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.program import Program
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.jobs import state_of
 
 _OF_THE_RUNTIME = "StartError"
 _MOST_FAILED_STARTS = 3

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from mlops_infra.pod.common.folders import CHECKED_AT, CLAIM_PREFIX, DATA_VARIABLE, folder_names, is_folder
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.text import literal
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.folders import CHECKED_AT, CLAIM_PREFIX, DATA_VARIABLE, folder_names, is_folder
 
 
 def add_folders(spec: Json, data: dict[str, str], *, checker: Json, program: Json) -> None:

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from mlops_infra.pod.common.contract import Gpus, Recipe
-from mlops_infra.pod.common.text import bytes_of
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.sizes import bytes_of
+from mlops_infra.pod.contract.order import Gpus
+from mlops_infra.pod.contract.recipe import Recipe
 
 _MIB = 2**20
 _AGENT = 64 * _MIB

@@ -13,12 +13,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.pod.common.contract import Gpus
-from mlops_infra.pod.common.image_name import ImageName
-from mlops_infra.pod.common.job import NO_IMAGE, RunError, is_final, pull_cause
-from mlops_infra.pod.common.short_disk import SHORT_DISK, avoiding_short_disks
-from mlops_infra.pod.common.text import some_of
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.image_name import ImageName
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.text import some_of
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.contract.jobs import NO_IMAGE, is_final, pull_cause
+from mlops_infra.pod.contract.order import Gpus
+from mlops_infra.pod.contract.short_disk import SHORT_DISK, avoiding_short_disks
 from mlops_infra.pod.jobs import objects
 
 LOOKS_UP = "mlops/looks-up-image"

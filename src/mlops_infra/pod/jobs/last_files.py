@@ -6,9 +6,9 @@ import time
 from collections.abc import Collection
 
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.job import ID, has_ended
-from mlops_infra.pod.common.notes import LOGIN_IS_REFUSED, Note, read_notes
-from mlops_infra.pod.common.store_needs import UNFINISHED_PODS
+from mlops_infra.pod.contract.jobs import ID, has_ended
+from mlops_infra.pod.contract.notes import LOGIN_IS_REFUSED, Note, read_notes
+from mlops_infra.pod.contract.store_needs import UNFINISHED_PODS
 
 _LONGEST_SILENCE = 1800
 """The seconds after which a node with unsaved files is no longer taken to be rebooting."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import socket
 import time
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.log import PORT
-from mlops_infra.pod.common.web import Json
 
 _LONGEST_WAIT = 150
 """Seconds. Kubernetes gives up the pods of a dead node after about 80."""

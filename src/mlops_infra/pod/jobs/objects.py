@@ -4,28 +4,49 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import cache
 from pathlib import PurePosixPath
 
-from mlops_infra.pod.common import contract, shipping
+from mlops_infra.common.image_name import pull_policy
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod import shipping
 from mlops_infra.pod.common.api import GROUPS
-from mlops_infra.pod.common.contract import ABOUT, Gpus, Inside, Order, Recipe, Settings
 from mlops_infra.pod.common.environment import CONTROL, DRIVER
-from mlops_infra.pod.common.folders import is_folder
-from mlops_infra.pod.common.image_name import pull_policy
-from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG
 from mlops_infra.pod.common.program import shell_script
-from mlops_infra.pod.common.programs_release import PROGRAMS, RELEASE
-from mlops_infra.pod.common.shipping import Programs
-from mlops_infra.pod.common.short_disk import avoiding_short_disks
 from mlops_infra.pod.common.text import literal
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.downloads import with_python_of
+from mlops_infra.pod.contract.folders import is_folder
+from mlops_infra.pod.contract.jobs import ID, PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG
+from mlops_infra.pod.contract.names import (
+    ABOUT,
+    CACHE_CLAIM,
+    INSIDE,
+    KILLS_FOLDER,
+    KILLS_VOLUME,
+    LAUNCH_ACCOUNT,
+    LOGIN_FOLDER,
+    ORDER,
+    ORDER_FILE,
+    PERSON,
+    RELEASE_ACCOUNT,
+    RUN_ACCOUNT,
+    RUNS_CLAIM,
+    RUNS_FOLDER,
+    SETTINGS_MAP,
+    SITE_FOLDER,
+    TOOLS_CLAIM,
+)
+from mlops_infra.pod.contract.order import Gpus, Inside, Order
+from mlops_infra.pod.contract.programs_release import PROGRAMS, RELEASE
+from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.settings import Settings
+from mlops_infra.pod.contract.short_disk import avoiding_short_disks
 from mlops_infra.pod.jobs.folder_mounts import add_folders
 from mlops_infra.pod.jobs.variables import refer_to_secret, without_values
+from mlops_infra.pod.shipping import Programs
 
 GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
@@ -72,13 +93,6 @@ def programs() -> Json:
     return manifest("ConfigMap", f"mlops-programs-{digest}", immutable=True, data=files)
 
 
-def with_python_of(image: str, python: str) -> str:
-    """Returns an image of uv, or its sibling with another Python."""
-    if f"-python{python}" in image:
-        return image
-    return re.sub(r"-python[\d.]+", f"-python{python}", image.partition("@")[0])
-
-
 def site_variables(settings: Settings, recipe: Recipe) -> dict[str, str]:
     """Returns the platform's variables, without those that would hide a secret of the user."""
     return {name: value for name, value in settings.variables.items() if name not in recipe.secrets}
@@ -88,7 +102,7 @@ def container(
     name: str, image: str, command: Iterable[str], env: Mapping[str, str], *secrets: str, **fields: str
 ) -> Json:
     """Returns a container with the variables of these Secrets, and with `fields` of its pod as variables."""
-    mounts = {name: f"/{name}" for name in ("work", "cache", "tmp")} | {"site": contract.SITE_FOLDER}
+    mounts = {name: f"/{name}" for name in ("work", "cache", "tmp")} | {"site": SITE_FOLDER}
     mounts |= {"shm": "/dev/shm", "programs": shipping.FOLDER}  # noqa: S108
     return {
         "name": name,
@@ -142,10 +156,10 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
         "volumes": [
             {"name": "work", "emptyDir": {}},
             {"name": "tmp", "emptyDir": {}},
-            {"name": "cache", "persistentVolumeClaim": {"claimName": contract.CACHE_CLAIM}},
+            {"name": "cache", "persistentVolumeClaim": {"claimName": CACHE_CLAIM}},
             # The default of 64 MiB is too small for a DataLoader's batches.
             {"name": "shm", "emptyDir": {"medium": "Memory"}},
-            {"name": "site", "configMap": {"name": contract.SETTINGS_MAP}},
+            {"name": "site", "configMap": {"name": SETTINGS_MAP}},
             _programs().volume(programs()["metadata"]["name"]),
         ],
     }
@@ -181,15 +195,15 @@ def job(order: Order, settings: Settings, labels: Mapping[str, str] | None = Non
         "parent": recipe.tags.get(PARENT_TAG, ""),
     }
     whole = manifest("Job", order.job_name, all_labels, spec=spec)
-    whole["metadata"]["annotations"] = {ABOUT: json.dumps(shown), contract.PERSON: identity.person}
+    whole["metadata"]["annotations"] = {ABOUT: json.dumps(shown), PERSON: identity.person}
     return whole
 
 
 def add_order(template: Json, order: Order) -> None:
     """Gives the first container of a pod template this order as a file, without the values of its variables."""
-    file = PurePosixPath(contract.ORDER_FILE)
-    item = {"path": file.name, "fieldRef": {"fieldPath": f"metadata.annotations['{contract.ORDER}']"}}
-    template["metadata"]["annotations"][contract.ORDER] = replace(order, recipe=without_values(order.recipe)).to_json()
+    file = PurePosixPath(ORDER_FILE)
+    item = {"path": file.name, "fieldRef": {"fieldPath": f"metadata.annotations['{ORDER}']"}}
+    template["metadata"]["annotations"][ORDER] = replace(order, recipe=without_values(order.recipe)).to_json()
     template["spec"]["volumes"].append({"name": "run", "downwardAPI": {"items": [item]}})
     template["spec"]["containers"][0]["volumeMounts"].append({"name": "run", "mountPath": str(file.parent)})
 
@@ -208,13 +222,13 @@ def _pod_of_job(order: Order, settings: Settings) -> Json:
         spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in settings.claims)
         agent, program = spec["containers"]
         add_folders(spec, recipe.data, checker=agent, program=program)
-        spec["volumes"].append({"name": contract.KILLS_VOLUME, "emptyDir": {}})
-        agent["volumeMounts"].append({"name": contract.KILLS_VOLUME, "mountPath": contract.KILLS_FOLDER})
+        spec["volumes"].append({"name": KILLS_VOLUME, "emptyDir": {}})
+        agent["volumeMounts"].append({"name": KILLS_VOLUME, "mountPath": KILLS_FOLDER})
     if order.has_lasting_folder:
         _keep_folders_on_node(spec)
     if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
         # The queue would otherwise count its GPU hours for the service account that has created it.
-        template["metadata"]["annotations"][contract.PERSON] = order.identity.person
+        template["metadata"]["annotations"][PERSON] = order.identity.person
     if SCHEDULE_TAG in recipe.tags:
         template["metadata"]["labels"][SCHEDULE] = recipe.tags[SCHEDULE_TAG]
     login = [{"key": key, "path": key} for key in ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD")]
@@ -229,19 +243,19 @@ def _keep_folders_on_node(spec: Json) -> None:
     """Replaces the pod's own volumes by folders in its spool."""
     names = ("work", "tmp")
     spec["volumes"] = [volume for volume in spec["volumes"] if volume["name"] not in names]
-    spec["volumes"].append({"name": "runs", "persistentVolumeClaim": {"claimName": contract.RUNS_CLAIM}})
+    spec["volumes"].append({"name": "runs", "persistentVolumeClaim": {"claimName": RUNS_CLAIM}})
     agent, program = spec["containers"]
     for member, variable in ((agent, "POD"), (program, "MLOPS_POD")):
         for mount in member["volumeMounts"]:
             if mount["name"] in names:
                 mount.update(name="runs", subPathExpr=f"$({variable})/{mount['name']}")
-    agent["volumeMounts"].append({"name": "runs", "mountPath": contract.RUNS_FOLDER})
+    agent["volumeMounts"].append({"name": "runs", "mountPath": RUNS_FOLDER})
 
 
 def _account_of(order: Order) -> str:
     if order.rollout:
-        return contract.RELEASE_ACCOUNT
-    return contract.LAUNCH_ACCOUNT if order.recipe.launches else contract.RUN_ACCOUNT
+        return RELEASE_ACCOUNT
+    return LAUNCH_ACCOUNT if order.recipe.launches else RUN_ACCOUNT
 
 
 def _agent(order: Order, settings: Settings) -> Json:
@@ -253,7 +267,7 @@ def _agent(order: Order, settings: Settings) -> Json:
         "agent", with_python_of(settings.image, recipe.python), own_program("agent"), env, order.job_name, **fields
     )
     refer_to_secret(agent, for_uv.keys() - {"MLOPS_OWN_S3"}, order.job_name)
-    agent["volumeMounts"].append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
+    agent["volumeMounts"].append({"name": "login", "mountPath": LOGIN_FOLDER})
     return agent
 
 
@@ -267,7 +281,7 @@ def _program(order: Order, settings: Settings, grace: int) -> Json:
         env["MLFLOW_EXPERIMENT_ID"] = identity.experiment_id
     env["MLOPS_GRACE_SECONDS"] = str(min(GRACE // 2, grace - 30))
     if recipe.client:
-        env[contract.INSIDE] = Inside(
+        env[INSIDE] = Inside(
             id=identity.id,
             person=identity.person,
             artifacts=identity.artifacts,
@@ -293,10 +307,10 @@ def _program(order: Order, settings: Settings, grace: int) -> Json:
         mounts.append(
             {"name": "cache", "mountPath": "/cache/environments", "subPath": "environments", "readOnly": True}
         )
-    if contract.TOOLS_CLAIM in settings.claims:
+    if TOOLS_CLAIM in settings.claims:
         mounts.append({"name": "site", "mountPath": "/etc/passwd", "subPath": "passwd"})
     if recipe.client:
-        mounts.append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
+        mounts.append({"name": "login", "mountPath": LOGIN_FOLDER})
     mounts += data_mounts(recipe)
     return program
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 import copy
 from collections.abc import Sequence
 
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.job import PARENT_TAG, SCHEDULE_TAG
 from mlops_infra.pod.common.removal import REMOVED, ask_to_remove, models_in_outputs, note_removal
-from mlops_infra.pod.common.store_needs import Need, read_needs
-from mlops_infra.pod.common.text import say, size_text
+from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking, artifact_path, tags_of
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
+from mlops_infra.pod.contract.store_needs import Need, read_needs
 from mlops_infra.pod.jobs.children import site_settings
 from mlops_infra.pod.jobs.trials import runs_tagged
 

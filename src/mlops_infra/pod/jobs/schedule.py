@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT, ORDER, SCHEDULE_LOGIN, Order, Settings
-from mlops_infra.pod.common.job import SCHEDULE, STARTS, exit_code_of
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.jobs import SCHEDULE, STARTS, exit_code_of
+from mlops_infra.pod.contract.names import LAUNCH_ACCOUNT, ORDER, SCHEDULE_LOGIN
+from mlops_infra.pod.contract.order import Order
+from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import create, derived_id, hand_over, site_settings
 from mlops_infra.pod.jobs.variables import secret_entries

@@ -12,14 +12,15 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import Weights
 from mlops_infra.pod.common.job import Job, RunError
 from mlops_infra.pod.common.s3 import Bucket
-from mlops_infra.pod.common.store_room import USAGE_ROUTE
-from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import Json, RequestError, unavailable
+from mlops_infra.pod.common.web import RequestError, unavailable
+from mlops_infra.pod.contract.recipe import Weights
+from mlops_infra.pod.contract.store_room import USAGE_ROUTE
 from mlops_infra.pod.jobs.children import site_settings
 from mlops_infra.pod.node_cache.weight_copies import FOLDER, User, names_copy, read_users, teams_as_user
 

@@ -5,21 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from mlops_infra.pod.common.contract import Order
-from mlops_infra.pod.common.job import (
-    ID,
-    PARENT,
-    PARENT_TAG,
-    Job,
-    RunError,
-    StoppedError,
-    exit_code_of,
-    refuse_missing_images,
-    why_stopped_as_idle,
-)
+from mlops_infra.pod.common.job import Job, RunError, StoppedError, refuse_missing_images
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
+from mlops_infra.pod.contract.jobs import ID, PARENT, PARENT_TAG, exit_code_of, why_stopped_as_idle
+from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.jobs.children import Launcher, derived_id
 from mlops_infra.pod.jobs.last_files import unsaved_runs
 from mlops_infra.pod.jobs.trials import Trial, read_trials, table_of, title_of, with_values

@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.job import PARENT_TAG
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.metric_names import programs_metrics
 from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, experiment_ids, tags_of
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.jobs import PARENT_TAG
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.children import derived_id
 
 NOT_STARTED = "not started"

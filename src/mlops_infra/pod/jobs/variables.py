@@ -7,10 +7,10 @@ import re
 from collections.abc import Container, Mapping
 from dataclasses import replace
 
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.model_sources import mlflow_addresses_in
-from mlops_infra.pod.common.secret_files import CREDENTIALS_TAG, NAME_OF_A_CREDENTIAL
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.model_sources import mlflow_addresses_in
+from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.secret_files import CREDENTIALS_TAG, NAME_OF_A_CREDENTIAL
 from mlops_infra.pod.node_cache.weight_copies import addresses_in
 
 _PREFIX = "MLOPS_ENV_"

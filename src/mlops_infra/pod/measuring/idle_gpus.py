@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.load import notice_seconds
-from mlops_infra.pod.common.text import span_text
+from mlops_infra.common.durations import span_text
+from mlops_infra.pod.contract.load import notice_seconds
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.measuring.samples import Sample
 
 _LONGEST_GAP = 120

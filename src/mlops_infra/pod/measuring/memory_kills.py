@@ -12,8 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.common.contract import KILLS_FOLDER
-from mlops_infra.pod.common.text import size_text
+from mlops_infra.common.sizes import size_text
+from mlops_infra.pod.contract.names import KILLS_FOLDER
 
 FOLDER = Path(KILLS_FOLDER)
 _LONGEST_WAIT = 2.0

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.pod.common.environment import ENVIRONMENT
-from mlops_infra.pod.common.load import GpuLoad
 from mlops_infra.pod.common.load_queries import counters_in, gpus_in
 from mlops_infra.pod.common.program import Program
+from mlops_infra.pod.contract.load import GpuLoad
 
 NETWORK = Path("/proc/net/dev")
 """The counters of the pod, which both containers share."""

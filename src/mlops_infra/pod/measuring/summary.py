@@ -6,8 +6,8 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass
 
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.text import bytes_of, size_text
+from mlops_infra.common.sizes import bytes_of, size_text
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.measuring.samples import Sample
 
 _FOR_FIGURES = 5

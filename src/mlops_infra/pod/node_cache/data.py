@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Event
 
-from mlops_infra.pod.common.folders import is_folder
+from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.job import RunError, StoppedError
 from mlops_infra.pod.common.s3 import Entry
-from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.folders import is_folder
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.cache_contents import CHECKED, Contents
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path, PurePosixPath
 
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.folders import ASK_FOR_DOCTOR, CHECKED_AT, is_folder
 from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.contract.folders import ASK_FOR_DOCTOR, CHECKED_AT, is_folder
+from mlops_infra.pod.contract.recipe import Recipe
 
 _MOUNTS = Path("/proc/self/mounts")
 _SAMPLE = 1000

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from mlops_infra.pod.common.reserves import Reserves
+from mlops_infra.pod.contract.reserves import Reserves
 from mlops_infra.pod.node_cache.cache_contents import CacheEntry, Contents, Kind
 
 _FREE_INODES = 0.1

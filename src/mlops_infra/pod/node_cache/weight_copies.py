@@ -8,9 +8,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of, has_ended
-from mlops_infra.pod.common.web import Json, unavailable
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.web import unavailable
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.jobs import ID, SCHEDULE, exit_code_of, has_ended
+from mlops_infra.pod.contract.names import OF_TEAMS
 
 FOLDER = "mlops-models"
 _COPY = re.compile(rf"(s3://[^/]+/{FOLDER}/\w.*?/[0-9a-f]{{40}}(?:/weights|/consolidated|/[^/]+\.gguf[^/]*)?)/")
@@ -22,8 +24,6 @@ _USERS = (
     ("endpoint", "pods", ENDPOINT),
 )
 """In the order in which one object hands a copy on to the next, so that none is missed between two requests."""
-OF_TEAMS = "weights-of-teams"
-"""The ConfigMap in which the keeper of the ML services notes the copies outside their buckets that teams use."""
 
 
 def copy_with(url: str) -> str:

@@ -13,12 +13,12 @@ from urllib.error import HTTPError
 from urllib.parse import quote, urlsplit
 from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
 
-from mlops_infra.pod.common.contract import Weights
+from mlops_infra.common.sizes import size_text
+from mlops_infra.common.tls import client_context
 from mlops_infra.pod.common.job import RunError, StoppedError
 from mlops_infra.pod.common.s3 import Bucket, Entry
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.pod.common.tls import client_context
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.recipe import Weights
 
 PUBLIC_HUB = "https://huggingface.co"
 GATED_REMEDY = "A private or gated model needs a token that may read it: export HF_TOKEN=…, and add --secret HF_TOKEN."

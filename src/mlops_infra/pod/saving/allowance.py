@@ -5,11 +5,13 @@ from __future__ import annotations
 import time
 from typing import NamedTuple
 
-from mlops_infra.pod.common.contract import NO_SAVE_LIMIT
-from mlops_infra.pod.common.notes import DISK_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP, NoRoomError, why_full
-from mlops_infra.pod.common.store_room import StoreRoom, store_room
+from mlops_infra.pod.common.notes import NoRoomError, why_full
+from mlops_infra.pod.common.store_room import store_room
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import DISK_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP
+from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT
+from mlops_infra.pod.contract.store_room import StoreRoom
 
 _SHARE = 0.5
 """The part that a run may keep of the room that the store would have without it."""

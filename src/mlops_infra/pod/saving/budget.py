@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from mlops_infra.pod.common.text import size_text
+from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.saving.scan import Version
 from mlops_infra.pod.saving.set_aside import form_of
 from mlops_infra.pod.snapshots.snapshot import FOLDER, Entry, is_below, is_inside

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.saving.copying import Copier, Copy
 from mlops_infra.pod.saving.results import Project, Results
 from mlops_infra.pod.saving.scan import Scan, Version

@@ -11,9 +11,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.notes import read_notes, remove_note, write_note
+from mlops_infra.pod.common.notes import remove_note
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import read_notes, write_note
 from mlops_infra.pod.node_cache.guarded_walk import erase
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.saving.left_folder import LeftFolder

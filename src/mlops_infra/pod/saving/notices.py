@@ -6,7 +6,8 @@ import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 
-from mlops_infra.pod.common.text import size_text, some_of
+from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.saving.budget import within_limit
 from mlops_infra.pod.saving.results import Draft, Results
 from mlops_infra.pod.saving.scan import MOST_ENTRIES

@@ -6,8 +6,9 @@ import json
 from collections.abc import Callable, Generator
 from contextlib import suppress
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.job import Job
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 _ANNOTATION = "mlops/snapshot"
 

@@ -18,18 +18,10 @@ from threading import Lock
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.environment import CONTROL
 from mlops_infra.pod.common.log import save_file
-from mlops_infra.pod.common.notes import (
-    DISCARDED,
-    Note,
-    Origin,
-    end_run,
-    is_discarded,
-    obstacle,
-    remove_note,
-    write_note,
-)
+from mlops_infra.pod.common.notes import end_run, is_discarded, obstacle, remove_note
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import DISCARDED, Note, Origin, write_note
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.saving.copying import GONE, uses
 from mlops_infra.pod.saving.handover import forget_folder, has_folder_to_save, read_lost

@@ -9,8 +9,9 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from mlops_infra.pod.common.notes import LACKS_ROOM, NoRoomError, obstacle
+from mlops_infra.pod.common.notes import NoRoomError, obstacle
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import LACKS_ROOM
 from mlops_infra.pod.saving.allowance import Room
 from mlops_infra.pod.saving.budget import counted_size, over_budget, within_limit
 from mlops_infra.pod.saving.copying import Copier, Copy, Failures, uses

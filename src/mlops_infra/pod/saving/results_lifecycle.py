@@ -14,25 +14,19 @@ from datetime import datetime
 from pathlib import Path
 from threading import Lock, Thread
 
+from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import RUNS_FOLDER, Order
 from mlops_infra.pod.common.environment import CODE, CONTROL, SCRATCH
 from mlops_infra.pod.common.job import DISK_REMEDY, Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
-from mlops_infra.pod.common.notes import (
-    Note,
-    Origin,
-    end_run,
-    obstacle,
-    read_notes,
-    remove_note,
-    write_note,
-)
+from mlops_infra.pod.common.notes import end_run, obstacle, remove_note
 from mlops_infra.pod.common.program import Program
-from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.tracking import Tracking, log_name
 from mlops_infra.pod.common.wait_for_platform import Waiting, present_login
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.names import RUNS_FOLDER
+from mlops_infra.pod.contract.notes import Note, Origin, read_notes, write_note
+from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.node_cache.cache import CACHE
 from mlops_infra.pod.saving.copying import Copier
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError

@@ -6,11 +6,12 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from mlops_infra.pod.common.contract import Earlier
+from mlops_infra.common.durations import time_text
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.job import RunError
-from mlops_infra.pod.common.notes import Origin
-from mlops_infra.pod.common.text import some_of, time_text
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.contract.notes import Origin
+from mlops_infra.pod.contract.recipe import Earlier
 from mlops_infra.pod.saving.handover import write_project, write_state
 from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver

@@ -9,8 +9,9 @@ from contextlib import suppress
 from dataclasses import replace
 from threading import Event, Thread
 
-from mlops_infra.pod.common.notes import LACKS_ROOM, how_to_free_room, obstacle
+from mlops_infra.pod.common.notes import how_to_free_room, obstacle
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import LACKS_ROOM
 from mlops_infra.pod.saving.handover import write_state
 from mlops_infra.pod.saving.notices import Notices
 from mlops_infra.pod.saving.peers import Peers

@@ -7,10 +7,11 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
-from mlops_infra.pod.common.contract import NO_SAVE_LIMIT
-from mlops_infra.pod.common.notes import OTHERS_FILL_DISK, NoRoomError
+from mlops_infra.pod.common.notes import NoRoomError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.notes import OTHERS_FILL_DISK
+from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT
 from mlops_infra.pod.saving.allowance import Room, RoomWatch, room_for_run
 from mlops_infra.pod.saving.retention import EARLIER_SNAPSHOTS, kept_commits, settle
 from mlops_infra.pod.snapshots.generations import (

@@ -7,10 +7,10 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import BinaryIO, NamedTuple
 
-from mlops_infra.pod.common.contract import Recipe
-from mlops_infra.pod.common.model_sources import names_in
-from mlops_infra.pod.common.run_login import PASSWORD, SECRET_KEY
-from mlops_infra.pod.common.secret_files import (
+from mlops_infra.pod.contract.model_sources import names_in
+from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.run_login import PASSWORD, SECRET_KEY
+from mlops_infra.pod.contract.secret_files import (
     CREDENTIALS_TAG,
     NAME_OF_A_CREDENTIAL,
     SECRET_NAME,

@@ -10,8 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
 from mlops_infra.pod.serving.chance import Share, chance_of_durations, chance_of_share
-from mlops_infra.pod.serving.counts import GAVE_UP, LONGEST_WAIT, PACE_TOKENS, Counts, quantile_of
+from mlops_infra.pod.serving.counts import GAVE_UP, PACE_TOKENS, Counts, quantile_of
 
 _ENOUGH = 50
 _WARM_UP = 10

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from mlops_infra.pod.common.endpoint_labels import SERVES
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.endpoints import SERVES
 from mlops_infra.pod.serving.switching import annotating, previous_of, version_of
 from mlops_infra.pod.snapshots.restore import digest_of_file
 

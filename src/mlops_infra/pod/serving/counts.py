@@ -7,10 +7,10 @@ import re
 from collections import Counter
 from dataclasses import dataclass, field
 
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
+
 GAVE_UP = 499
 """The status of a request whose caller has left before the end of its answer, as nginx has it."""
-LONGEST_WAIT = 600
-"""The seconds after which the ingress controller gives a silent request up."""
 PACE_TOKENS = 100
 
 

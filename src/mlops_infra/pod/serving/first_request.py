@@ -12,11 +12,12 @@ from http.client import HTTPException
 from threading import Lock, Thread
 from urllib.error import HTTPError
 
-from mlops_infra.pod.common.api import conditions
-from mlops_infra.pod.common.contract import METRICS_PORT
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.metrics import UnavailableError
-from mlops_infra.pod.common.web import Json, RequestError, Server, address, request
-from mlops_infra.pod.serving.counts import LONGEST_WAIT
+from mlops_infra.pod.common.web import RequestError, Server, address, request
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
+from mlops_infra.pod.contract.jobs import conditions
+from mlops_infra.pod.contract.names import METRICS_PORT
 
 PAGE = "/first-request"
 CHAT = "/v1/chat/completions"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from copy import deepcopy
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import VERSION, version_of
 

@@ -9,30 +9,25 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.common.api import conditions
-from mlops_infra.pod.common.contract import BATCH_HINT, Rollout
-from mlops_infra.pod.common.endpoint_labels import PREVIOUS
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.job import Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT, PREVIOUS, is_rolled_out, why_unscheduled
+from mlops_infra.pod.contract.jobs import conditions
+from mlops_infra.pod.contract.names import BATCH_HINT
+from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.install.installation import Installed
 from mlops_infra.pod.serving.archives import COMPILED, IS_DAMAGED, pack
 from mlops_infra.pod.serving.canary import Comparison, Trial
 from mlops_infra.pod.serving.content import CONTENT, DATA, Content, digest_of_values, withdrawing, withdrawn_from
-from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
+from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.first_request import why_unanswered
 from mlops_infra.pod.serving.prefetch import has_fetched, prefer_nodes, prefetching
-from mlops_infra.pod.serving.replicas import (
-    Replicas,
-    last_error_in,
-    progress_of,
-    ready_among,
-    why_broken,
-    why_unscheduled,
-)
+from mlops_infra.pod.serving.replicas import Replicas, last_error_in, progress_of, ready_among, why_broken
 from mlops_infra.pod.serving.switching import (
     INGRESS_DELAY,
     REPLACED,
@@ -43,7 +38,6 @@ from mlops_infra.pod.serving.switching import (
     annotating,
     conclude,
     exclude_each_other,
-    is_rolled_out,
     previous_of,
     switch,
     version_of,

@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
-from mlops_infra.pod.common.api import Api, conditions
-from mlops_infra.pod.common.contract import METRICS_PORT
-from mlops_infra.pod.common.job import is_leaving
-from mlops_infra.pod.common.web import Json, RequestError, address, request
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import RequestError, address, request
+from mlops_infra.pod.contract.endpoints import has_helper
+from mlops_infra.pod.contract.jobs import conditions, is_leaving
+from mlops_infra.pod.contract.names import METRICS_PORT
 from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.switching import VERSION
 
@@ -81,11 +83,6 @@ def counts_of(pod: Json) -> Counts:
     return Counts.from_metrics(request("GET", f"{url}/metrics").decode())
 
 
-def has_helper(pod: Json) -> bool:
-    """Whether a pod or a pod template has today's gateway, and not that of release 0.3."""
-    return any(container["name"] == "helper" for container in pod["spec"]["containers"])
-
-
 def ready_among(pods: list[Json]) -> int:
     return sum("Ready" in conditions(pod) for pod in pods)
 
@@ -140,11 +137,3 @@ def last_error_in(log: bytes) -> str:
     lines = [line.strip() for line in log.decode(errors="replace").splitlines() if line.strip()]
     errors = [found[0] for line in lines if (found := _EXCEPTION.search(line)) and "root cause" not in line]
     return "".join((errors or lines)[-1:])[:500]
-
-
-def why_unscheduled(pods: list[Json]) -> str:
-    for pod in pods:
-        for condition in pod["status"].get("conditions", ()):
-            if condition.get("reason") == "Unschedulable":
-                return str(condition["message"])
-    return ""

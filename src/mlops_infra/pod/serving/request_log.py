@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from threading import Lock
 
-from mlops_infra.pod.serving import keys
+from mlops_infra.pod.contract import keys
 from mlops_infra.pod.serving.counts import GAVE_UP, PACE_TOKENS, Counts
 
 FORMAT = (

@@ -6,8 +6,8 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from mlops_infra.pod.common.endpoint_labels import PREVIOUS
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.endpoints import PREVIOUS, RECREATE, ROLLING, is_recreating
 
 VERSION = "mlops/version"
 """The label of a version's pods."""
@@ -21,8 +21,6 @@ REPLACED = "mlops/replaced"
 """The annotation of a pod template with the version that it has had to replace."""
 NGINX = "nginx.ingress.kubernetes.io/"
 OPTIONAL_ROUTING = ("backend-protocol", "affinity", "affinity-mode", "session-cookie-name")
-ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}
-RECREATE = {"type": "Recreate"}
 INGRESS_DELAY = 5
 """Seconds until all ingress controllers have read a change."""
 
@@ -41,17 +39,6 @@ def exclude_each_other(first: Json, second: Json) -> bool:
     """Whether the versions of two pod templates cannot run beside each other."""
     pairs = ((first, second), (second, first))
     return any(later["metadata"]["annotations"].get(REPLACED) == version_of(earlier) for later, earlier in pairs)
-
-
-def is_recreating(deployment: Json) -> bool:
-    """Whether its old replicas end before the new ones start."""
-    return bool(deployment["spec"]["strategy"].get("type") == RECREATE["type"])
-
-
-def is_rolled_out(deployment: Json) -> bool:
-    status, wanted = deployment["status"], deployment["spec"]["replicas"]
-    is_seen = status.get("observedGeneration") == deployment["metadata"]["generation"]
-    return is_seen and all(status.get(key) == wanted for key in ("replicas", "updatedReplicas", "availableReplicas"))
 
 
 def annotating(name: str, value: str) -> Json:

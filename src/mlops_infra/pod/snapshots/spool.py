@@ -30,7 +30,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import BinaryIO
 
-from mlops_infra.pod.common.notes import Origin
+from mlops_infra.pod.contract.notes import Origin
 from mlops_infra.pod.snapshots.packs import checked
 
 UNSAVED = "unsaved"

@@ -9,10 +9,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.environment import WORK
-from mlops_infra.pod.common.reserves import Reserves
-from mlops_infra.pod.common.text import size_text, some_of
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.reserves import Reserves
 
 _LARGE = 10 * 2**20
 _OF_INSTALLERS = ("pip", "uv", "pypoetry", "pdm", "conda", "rattler", "pre-commit")

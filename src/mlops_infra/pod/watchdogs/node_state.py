@@ -7,12 +7,12 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
+from mlops_infra.common.image_name import ImageName
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.image_name import ImageName
 from mlops_infra.pod.common.metrics import as_text, escaped
-from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
-from mlops_infra.pod.common.notes import read_notes
-from mlops_infra.pod.common.short_disk import SHORT_DISK
+from mlops_infra.pod.contract.names import NEEDED_IMAGES
+from mlops_infra.pod.contract.notes import read_notes
+from mlops_infra.pod.contract.short_disk import SHORT_DISK
 from mlops_infra.pod.node_cache.pruning import Disk
 
 _LABEL_LASTS = 60

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.common.text import size_text
+from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.node_cache.guarded_walk import TO_READ, entered, walk
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.snapshots.spool import ENDING, SAVED, STOP, pinned

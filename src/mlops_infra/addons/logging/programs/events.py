@@ -3,8 +3,8 @@
 import json
 
 from mlops_infra.addons.logging.programs.output import say
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json
 
 
 class Events:

@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.addons.logging.programs.output import say
 from mlops_infra.addons.logging.programs.store import MOST_GROUPS, Count, Groups, Store
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 
 class Search(Store):

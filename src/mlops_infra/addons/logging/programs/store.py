@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from http.client import HTTPConnection, HTTPResponse
 from typing import Any, NamedTuple
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 NAMESPACE, CONTAINER = "kubernetes.pod_namespace", "kubernetes.container_name"
 MOST_GROUPS = 50

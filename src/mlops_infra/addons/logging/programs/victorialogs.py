@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 from mlops_infra.addons.logging.programs.output import say
 from mlops_infra.addons.logging.programs.store import MOST_GROUPS, Count, Groups, Store, parsed
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 COLLECTOR = "kubernetes.collector_ip"
 MOST_DOUBLES = 1_000_000

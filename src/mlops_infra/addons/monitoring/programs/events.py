@@ -12,10 +12,10 @@ from collections import Counter
 from http.client import HTTPException, HTTPResponse
 from urllib.parse import urlencode
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text, escaped
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
-from mlops_infra.pod.common.web import Json
 
 METRIC = "kube_customresource_event_count"
 WATCH_SECONDS = 600

@@ -17,7 +17,7 @@ from contextlib import suppress
 from http.client import HTTPException
 from urllib.error import HTTPError
 
-from mlops_infra.pod.common.tls import client_context
+from mlops_infra.common.tls import client_context
 
 SECONDS = 180
 PAUSES = (1, 4, 10, 20, 25)

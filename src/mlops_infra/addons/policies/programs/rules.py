@@ -7,8 +7,8 @@ from itertools import pairwise
 from typing import TypedDict
 from urllib.parse import urlsplit
 
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 
 PREFIX = "mlops-infra-"
 """The start of the names of our policies. Users cannot write those."""

@@ -11,9 +11,10 @@ from http.client import HTTPException
 from pathlib import Path
 
 from mlops_infra.addons.policies.programs.rules import PREFIX, USERS, Settings, wanted_policies
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 _NETWORKING = "/apis/networking.k8s.io/v1"
 _RBAC = "rbac.authorization.k8s.io/v1"

@@ -2,8 +2,8 @@
 
 import json
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api, path_of
-from mlops_infra.pod.common.web import Json
 
 CONFIG_MAPS = path_of("kueue-system", "configmaps")
 

@@ -5,9 +5,10 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.cards import Card, NodeMetrics, cards_of, read_metrics
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.web import Json, RequestError, address, request
+from mlops_infra.pod.common.web import RequestError, address, request
 
 PERIOD = 15
 """The seconds after which a node has new figures."""

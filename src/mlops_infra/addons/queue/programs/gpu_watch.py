@@ -11,11 +11,11 @@ from mlops_infra.addons.queue.programs.idle_runs import IdleRuns
 from mlops_infra.addons.queue.programs.teams import Teams
 from mlops_infra.addons.queue.programs.turns import set_turns
 from mlops_infra.addons.queue.programs.usage import Usage
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.fit import is_of_platform, used_on_nodes
 from mlops_infra.kube.guarantees import JOB_UID, Consumer, Shares, person_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json
 
 _LISTED = 1000
 """So many waiting Jobs are published. A ConfigMap holds 1 MiB."""

@@ -11,11 +11,11 @@ from mlops_infra.kube.giving_way import idle_seconds, in_the_way, may_be_stopped
 from mlops_infra.kube.guarantees import Consumer, Shares, person_of, workload_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api, path_of
-from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT
-from mlops_infra.pod.common.job import ID
-from mlops_infra.pod.common.load import STOPPED_AS_IDLE
 from mlops_infra.pod.common.metrics import escaped
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID
+from mlops_infra.pod.contract.load import STOPPED_AS_IDLE
+from mlops_infra.pod.contract.names import LAUNCH_ACCOUNT
 
 _ALERT_SECONDS = 3600
 """When an idle run is reported on a platform that stops none."""

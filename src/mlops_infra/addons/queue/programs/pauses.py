@@ -4,10 +4,10 @@ import logging
 import time
 
 from mlops_infra.addons.queue.programs.placement import KUEUE
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.guarantees import JOB_UID, PAUSED_UNTIL
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json
 
 _ASKS = "mlops/pause"
 _SECONDS = 300

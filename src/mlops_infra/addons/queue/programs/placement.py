@@ -8,11 +8,11 @@ import re
 from collections.abc import Iterator
 from urllib.parse import quote
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.fit import requests_of, reserved_nodes
 from mlops_infra.kube.guarantees import PERSON, WORKLOAD
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import GROUPS, Api, path_of
-from mlops_infra.pod.common.web import Json
 
 KUEUE = f"/apis/{GROUPS['workloads']}"
 GATE = "kueue.x-k8s.io/topology"

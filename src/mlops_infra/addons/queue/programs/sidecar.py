@@ -19,11 +19,12 @@ from mlops_infra.addons.queue.programs.orphans import end_orphans
 from mlops_infra.addons.queue.programs.pauses import pause_and_resume
 from mlops_infra.addons.queue.programs.placement import KUEUE, has_moved
 from mlops_infra.addons.queue.programs.webhooks import WebhookServer
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api, path_of
 from mlops_infra.pod.common.metrics import MetricsHandler, MetricsServer, as_text
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 SETTINGS = Path("/etc/kueue/settings.json")
 _PODS = "/api/v1/pods?fieldSelector=status.phase!=Succeeded,status.phase!=Failed"

@@ -5,10 +5,10 @@ import time
 from collections.abc import Sequence
 
 from mlops_infra.addons.queue.programs.placement import KUEUE
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.guarantees import Consumer, Shares
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json
 
 _START_TIMEOUT, _PAUSE = 180, 1800
 """Who has not started within the first number of seconds lacks something else, such as a volume. It then stops nobody

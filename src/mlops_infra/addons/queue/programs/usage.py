@@ -7,12 +7,12 @@ from collections.abc import Container, Iterator, Mapping
 
 from mlops_infra.addons.queue.programs.config_maps import CONFIG_MAPS, publish
 from mlops_infra.addons.queue.programs.exporters import PERIOD
+from mlops_infra.common.json_types import Json
 from mlops_infra.kube.cards import NodeMetrics
 from mlops_infra.kube.fit import requests_of
 from mlops_infra.kube.guarantees import WORKLOAD, person_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json
 
 _LONGEST = 120
 """After a longer gap between two samples it is not known who held what."""

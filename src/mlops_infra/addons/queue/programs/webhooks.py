@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.addons.queue.programs.placement import complete, prepare_job, request_limits, unpin
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.metrics import QuietHandler
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 WEBHOOKS: dict[str, Callable[[Api, str, Json], list[Json]]] = {
     "jobs": request_limits,

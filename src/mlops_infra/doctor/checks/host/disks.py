@@ -19,7 +19,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.preflight.data_paths import DataDisk, data_disks, data_paths
 from mlops_infra.phases.preflight.file_systems import disks_script, parse_disks
-from mlops_infra.pod.common.reserves import LARGEST
+from mlops_infra.pod.contract.reserves import LARGEST
 
 _FULL, _LOW = 0.05, 0.15
 """Free share of a file system, or of LARGEST. Below the first, writes can soon fail."""

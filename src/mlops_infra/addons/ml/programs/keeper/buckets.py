@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote, unquote
 
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, working
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.s3_signature import signed
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.s3 import signed
-from mlops_infra.pod.common.web import Json, address, request
+from mlops_infra.pod.common.web import address, request
 
 S3_PORT = 8333
 

@@ -2,8 +2,8 @@
 
 import sys
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json
 
 RESTORE_VOLUME = "mlops-infra backup restore-volume mlops-ml/dump && mlops-infra ml restore"
 

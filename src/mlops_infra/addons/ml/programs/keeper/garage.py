@@ -15,9 +15,10 @@ from typing import Any
 from urllib.parse import urlencode
 
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.reserves import Reserves
-from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
+from mlops_infra.pod.common.web import RequestError, address, request, unavailable
+from mlops_infra.pod.contract.reserves import Reserves
 
 RPC_PORT, ADMIN_PORT = 3901, 3903
 PEERS = "mlops-infra/peers"

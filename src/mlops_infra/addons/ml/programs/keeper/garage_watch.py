@@ -14,8 +14,9 @@ from mlops_infra.addons.ml.programs.keeper.garage import (
     pods_of,
     quotas,
 )
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 QUIET_SECONDS = 20
 """The longest time between two full checks of a store. A deletion frees no disk at once, so only these notice it."""

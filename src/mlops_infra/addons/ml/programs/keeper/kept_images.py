@@ -13,11 +13,12 @@ from urllib.parse import urlencode
 
 from mlops_infra.addons.ml.programs.keeper.logins import basic, text_of
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.registry import ACCEPT
 from mlops_infra.pod.common import api as kubernetes
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.job import has_job_ended
-from mlops_infra.pod.common.registry import ACCEPT
-from mlops_infra.pod.common.web import Json, RequestError, Server
+from mlops_infra.pod.common.web import RequestError, Server
+from mlops_infra.pod.contract.jobs import has_job_ended
 
 KEPT = "mlops-kept-"
 """Such a tag goes on with the digits of the digest."""

@@ -16,8 +16,9 @@ from pathlib import Path
 
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, create_buckets, is_full, working
 from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE, is_ready, path_of
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
+from mlops_infra.pod.common.web import RequestError, address, request, unavailable
 
 LABEL = "mlops-infra-login"
 RUN_LABEL = "mlops-infra-run-login"

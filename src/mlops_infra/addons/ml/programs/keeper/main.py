@@ -24,11 +24,12 @@ from mlops_infra.addons.ml.programs.keeper import (
     run_logins,
     users_pods,
 )
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.background import repeat_in_background
 from mlops_infra.pod.common.metrics import MetricsServer, as_text
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2

@@ -15,9 +15,10 @@ from urllib.parse import quote
 
 from mlops_infra.addons.ml.programs.keeper.buckets import s3
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, working
+from mlops_infra.common.json_types import Json
 from mlops_infra.core.left_out import original_key
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 HEADERS = ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type")
 ADDED_BY_RCLONE = ("btime", "tier")

@@ -8,8 +8,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from mlops_infra.addons.ml.programs.keeper.objects import is_ready, path_of
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.common.web import RequestError
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 OVERDUE = 3 / 8

@@ -1,7 +1,8 @@
 """What the keeper's modules share about the objects of the ML services in the Kubernetes API."""
 
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common import api
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract.jobs import conditions
 
 NAMESPACE = "mlops-ml"
 
@@ -12,4 +13,4 @@ def path_of(resource: str) -> str:
 
 
 def is_ready(pod: Json) -> bool:
-    return "Ready" in api.conditions(pod) and not pod["metadata"].get("deletionTimestamp")
+    return "Ready" in conditions(pod) and not pod["metadata"].get("deletionTimestamp")

@@ -11,8 +11,10 @@ from dataclasses import dataclass
 
 from mlops_infra.addons.ml.programs.keeper.nodes import heartbeats
 from mlops_infra.addons.ml.programs.keeper.objects import is_ready, path_of
-from mlops_infra.pod.common.api import Api, conditions
-from mlops_infra.pod.common.web import Json, RequestError, address, request
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import RequestError, address, request
+from mlops_infra.pod.contract.jobs import conditions
 
 CLUSTER = path_of("clusters/postgres")
 BEHIND = "mlops-infra/behind"

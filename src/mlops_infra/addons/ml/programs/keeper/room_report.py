@@ -11,8 +11,9 @@ import os
 from mlops_infra.addons.ml.programs.keeper.garage import bytes_in, disk_room, free_room, fullest, quotas, say_once
 from mlops_infra.addons.ml.programs.keeper.logins import MLFLOW, basic
 from mlops_infra.addons.ml.programs.reserve import kept_from
-from mlops_infra.pod.common.store_room import REPORT_ROUTE, does_deleting_help
-from mlops_infra.pod.common.web import Json, RequestError, request
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.web import RequestError, request
+from mlops_infra.pod.contract.store_room import REPORT_ROUTE, does_deleting_help
 
 
 def report_of(settings: Json, buckets: dict[str, Json], members: list[Json], caps: dict[str, int]) -> Json:

@@ -13,12 +13,12 @@ from mlops_infra.addons.ml.programs.keeper import logins
 from mlops_infra.addons.ml.programs.keeper.garage import working
 from mlops_infra.addons.ml.programs.keeper.logins import NEVER, NONE, RUN_LABEL, Grant, RunLogin
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
-from mlops_infra.pod.common import run_login
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT
-from mlops_infra.pod.common.job import PARENT, has_ended, has_job_ended
-from mlops_infra.pod.common.run_login import TICKET
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.contract import run_login
+from mlops_infra.pod.contract.jobs import PARENT, has_ended, has_job_ended
+from mlops_infra.pod.contract.names import LAUNCH_ACCOUNT
+from mlops_infra.pod.contract.run_login import TICKET
 
 JOBS = "/apis/batch/v1/jobs"
 PODS = "/api/v1/pods"

@@ -9,14 +9,16 @@ import time
 from collections.abc import Iterator
 
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
-from mlops_infra.pod.common.api import Api, conditions
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID, STARTS, has_ended
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.lost_pods import free_lost_pods
-from mlops_infra.pod.common.needed_images import NEEDED_IMAGES
-from mlops_infra.pod.common.notes import read_notes, remove_note
-from mlops_infra.pod.common.web import Json, RequestError
-from mlops_infra.pod.node_cache.weight_copies import OF_TEAMS, addresses_in, read_users
+from mlops_infra.pod.common.notes import remove_note
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.jobs import ID, STARTS, conditions, has_ended
+from mlops_infra.pod.contract.names import NEEDED_IMAGES, OF_TEAMS
+from mlops_infra.pod.contract.notes import read_notes
+from mlops_infra.pod.node_cache.weight_copies import addresses_in, read_users
 
 _LABELS = {ID, STARTS, ENDPOINT}
 """A pod of `mlops` has one of these. Other pods stay on a lost node: it may only be cut off, and a StatefulSet must not

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import asdict, replace
 from typing import Any
 
-from mlops_infra.pod.common.store_needs import QUERIES, Need, UnreadableNeedsError, read_needs
+from mlops_infra.pod.contract.store_needs import QUERIES, Need, UnreadableNeedsError, read_needs
 
 PASSWORD = os.environ["MLFLOW_AUTH_ADMIN_PASSWORD"]
 TEAMS = os.environ.get("TEAMS", "").split()

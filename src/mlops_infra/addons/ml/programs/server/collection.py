@@ -18,7 +18,7 @@ from mlops_infra.addons.ml.programs.server.protected import location_of
 from mlops_infra.addons.ml.programs.server.recycle_bin import KINDS, Record, going_records
 from mlops_infra.addons.ml.programs.server.shared_packs import lent_packs
 from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
-from mlops_infra.pod.common.model_sources import names_in
+from mlops_infra.pod.contract.model_sources import names_in
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
 
 _BIN = """

@@ -21,7 +21,7 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from mlops_infra.addons.ml.programs.server import outputs
-from mlops_infra.pod.common.tls import client_context
+from mlops_infra.common.tls import client_context
 
 FILES, URLS = "/api/2.0/mlflow-artifacts/artifacts/", "/api/2.0/mlflow-artifacts/presigned/"
 UPLOADS = tempfile.gettempdir()

@@ -18,9 +18,9 @@ from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.addons.ml.programs.server.removal import remove
 from mlops_infra.addons.ml.programs.server.run_files import Workspace
 from mlops_infra.addons.ml.programs.server.sizes import stored_sizes
-from mlops_infra.pod.common.model_sources import runs_with_results_in
 from mlops_infra.pod.common.removal import Answer
-from mlops_infra.pod.common.store_needs import run_in
+from mlops_infra.pod.contract.model_sources import runs_with_results_in
+from mlops_infra.pod.contract.store_needs import run_in
 from mlops_infra.pod.snapshots.snapshot import FormatError
 
 FAILURES = (BotoCoreError, ClientError, OSError, FormatError, sqlalchemy.exc.OperationalError)

@@ -18,8 +18,8 @@ from mlops_infra.addons.ml.programs.server import freeing, operators
 from mlops_infra.addons.ml.programs.server.protected import location_of
 from mlops_infra.addons.ml.programs.server.shared_packs import RUN, delete_except_lent
 from mlops_infra.addons.ml.programs.server.workspaces import HEADER, refusal
+from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.removal import REMOVE_ROUTE
-from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.snapshots.snapshot import FormatError
 
 _AT_ONCE = 2

@@ -3,7 +3,7 @@
 from collections.abc import Container, Iterable, Sequence
 from typing import NamedTuple
 
-from mlops_infra.pod.common.model_sources import names_in
+from mlops_infra.pod.contract.model_sources import names_in
 
 RUNS, MODELS, EXPERIMENTS = KINDS = ("runs", "models", "experiments")
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 from mlops_infra.addons.ml.programs.server.bucket import Object
 from mlops_infra.addons.ml.programs.server.run_files import Workspace
 from mlops_infra.addons.ml.programs.server.unused import read_list
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.removal import IS_NEEDED, Answer
-from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.snapshots.generations import all_parts
 from mlops_infra.pod.snapshots.home import with_tilde
 from mlops_infra.pod.snapshots.snapshot import FOLDER, SNAPSHOTS, FormatError, Snapshot, is_inside, own_name, shown

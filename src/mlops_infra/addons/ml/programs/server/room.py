@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 
 from mlops_infra.addons.ml.programs.reserve import kept_from
 from mlops_infra.addons.ml.programs.server.sizes import Sizes, UnknownError, folder_of, stored_sizes
-from mlops_infra.pod.common.store_room import StoreRoom
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.common.sizes import size_text
+from mlops_infra.pod.contract.store_room import StoreRoom
 
 _REPORT_LASTS = 90
 _BOOKKEEPING = re.compile(

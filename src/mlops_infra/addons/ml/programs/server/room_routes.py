@@ -20,8 +20,8 @@ from mlops_infra.addons.ml.programs.server.sizes import UnknownError, stored_siz
 from mlops_infra.addons.ml.programs.server.usage import usage_of
 from mlops_infra.addons.ml.programs.server.workspaces import GRANTED, HEADER, login_in, refusal
 from mlops_infra.pod.common.background import repeat_in_background
-from mlops_infra.pod.common.store_room import REPORT_ROUTE, ROOM_ROUTE, USAGE_ROUTE
 from mlops_infra.pod.common.text import say
+from mlops_infra.pod.contract.store_room import REPORT_ROUTE, ROOM_ROUTE, USAGE_ROUTE
 
 _ROUTES = {("GET", ROOM_ROUTE), ("GET", USAGE_ROUTE), ("POST", REPORT_ROUTE)}
 

@@ -10,7 +10,7 @@ from functools import cache, partial
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.shared_packs import BORROWED, PACK, RUN, borrowed_packs, objects_of_workspace
 from mlops_infra.addons.ml.programs.server.unused import read_list
-from mlops_infra.pod.common.store_needs import RECIPE, run_in
+from mlops_infra.pod.contract.store_needs import RECIPE, run_in
 from mlops_infra.pod.snapshots.generations import current_parts
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError, packs_name
 

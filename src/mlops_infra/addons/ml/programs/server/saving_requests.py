@@ -9,8 +9,8 @@ import re
 from urllib.parse import parse_qs
 
 from mlops_infra.pod.common.direct_transfers import PACK_PATH, UPLOAD_ROUTE
-from mlops_infra.pod.common.store_room import ROOM_ROUTE
 from mlops_infra.pod.common.tracking import EXIT_CODE
+from mlops_infra.pod.contract.store_room import ROOM_ROUTE
 from mlops_infra.pod.snapshots.generations import LENT_MARK
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS
 

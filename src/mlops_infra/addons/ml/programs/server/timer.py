@@ -11,8 +11,9 @@ from mlops_infra.addons.ml.programs.server.run_files import Workspace
 from mlops_infra.addons.ml.programs.server.sizes import UnknownError, stored_sizes
 from mlops_infra.addons.ml.programs.server.unused import unused_environments
 from mlops_infra.addons.ml.programs.server.unused_packs import collect_packs
-from mlops_infra.pod.common.store_needs import Need
-from mlops_infra.pod.common.text import size_text, time_text
+from mlops_infra.common.durations import time_text
+from mlops_infra.common.sizes import size_text
+from mlops_infra.pod.contract.store_needs import Need
 
 _LAST = "packs_collected"
 _PAUSE = 86400

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.protected import location_of
-from mlops_infra.pod.common.store_needs import ALL_ENVIRONMENTS, Need, needed_archives
+from mlops_infra.pod.contract.store_needs import ALL_ENVIRONMENTS, Need, needed_archives
 from mlops_infra.pod.snapshots.snapshot import LIST_SUFFIX, FormatError, Snapshot
 
 SPARED_SECONDS = 86400

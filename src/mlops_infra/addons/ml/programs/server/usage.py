@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import asdict
 
 from mlops_infra.addons.ml.programs.server.room import Room
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 _LARGEST = 10
 _RUNS = """

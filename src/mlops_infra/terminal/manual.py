@@ -6,8 +6,8 @@ import pydoc
 import shutil
 import sys
 
-from mlops_infra.render.manual import find_page, list_pages
-from mlops_infra.ui.console import columns, is_terminal, printable, write, write_json
+from mlops_infra.terminal.console import columns, is_terminal, printable, write, write_json
+from mlops_infra.terminal.manual_pages import find_page, list_pages
 
 __all__ = ["show_manual"]
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, TypeVar
 from urllib.parse import urlencode, urljoin, urlsplit
 
-from mlops_infra.pod.common.image_name import ImageName
+from mlops_infra.common.image_name import ImageName
 
 __all__ = [
     "ACCEPT",

@@ -12,8 +12,8 @@ from typing import Any, TextIO
 
 from mlops_infra.errors import InfraError
 from mlops_infra.model.loading.problem import ConfigProblems
-from mlops_infra.ui.console import Style, joined, lines_of, style_for, write, write_json
-from mlops_infra.ui.redact import redact
+from mlops_infra.terminal.console import Style, joined, lines_of, style_for, write, write_json
+from mlops_infra.terminal.redact import redact
 
 __all__ = ["compose", "error_shape", "show", "unexpected"]
 

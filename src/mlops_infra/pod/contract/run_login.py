@@ -10,7 +10,7 @@ from __future__ import annotations
 import hmac
 import os
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 TICKET = "mlops/login"
 """The label with the ticket, on the Jobs and the pods that use its login."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 SHORT_DISK = "mlops-infra/short-disk"
 """The label that the node keeper gives to such a node."""

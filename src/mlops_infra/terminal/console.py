@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TextIO
 
-from mlops_infra.ui.redact import redact as redact_shapes
+from mlops_infra.terminal.redact import redact as redact_shapes
 
 __all__ = [
     "Style",

@@ -1,4 +1,4 @@
-"""Waits for a condition on the workstation."""
+"""Waits for a condition."""
 
 from __future__ import annotations
 

@@ -8,12 +8,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from mlops_infra.pod.common.contract import NOTES_MAP, ORDER
-from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS, SERVES
-from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of, has_ended
-from mlops_infra.pod.common.model_sources import names_in, runs_with_results_in
-from mlops_infra.pod.common.notes import read_notes
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS, SERVES
+from mlops_infra.pod.contract.jobs import ID, SCHEDULE, exit_code_of, has_ended
+from mlops_infra.pod.contract.model_sources import names_in, runs_with_results_in
+from mlops_infra.pod.contract.names import NOTES_MAP, ORDER
+from mlops_infra.pod.contract.notes import read_notes
 
 RECIPE = "mlops.json"
 ALL_ENVIRONMENTS = "all-environments"

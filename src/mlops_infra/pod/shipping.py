@@ -60,7 +60,7 @@ def entry(module: str) -> str:
 
     It belongs into the ConfigMap of the programs, and its folder is a second mount of all of that ConfigMap.
     """
-    return f"{_source_of('mlops_infra.pod.common.entry')}\n\nrun({FOLDER!r}, {module!r})\n"
+    return f"{_source_of('mlops_infra.pod.entry')}\n\nrun({FOLDER!r}, {module!r})\n"
 
 
 def _path_of(module: str) -> str:

@@ -7,7 +7,7 @@ import hashlib
 import secrets
 from collections.abc import Iterable, Mapping
 
-from mlops_infra.pod.common.web import Json
+from mlops_infra.common.json_types import Json
 
 DEFAULT_CALLER, DEFAULT_ENTRY = "default", "KEY"
 """The caller that each endpoint has, and the entry with its key. Without it a gateway of release 0.3 admits all."""

@@ -1,0 +1,42 @@
+"""The label and the annotations of an endpoint, and what the state of its Deployment means."""
+
+from __future__ import annotations
+
+from mlops_infra.common.json_types import Json
+
+ENDPOINT = "mlops/endpoint"
+"""The label of all objects of an endpoint."""
+SERVES = "mlops/serves"
+"""The annotation of its pods with the model or the command."""
+PREVIOUS = "mlops/previous"
+"""The annotation of its Deployment with the earlier pod template."""
+ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}
+RECREATE = {"type": "Recreate"}
+
+
+def is_recreating(deployment: Json) -> bool:
+    """Whether its old replicas end before the new ones start."""
+    return bool(deployment["spec"]["strategy"].get("type") == RECREATE["type"])
+
+
+def is_rolled_out(deployment: Json) -> bool:
+    status, wanted = deployment["status"], deployment["spec"]["replicas"]
+    is_seen = status.get("observedGeneration") == deployment["metadata"]["generation"]
+    return is_seen and all(status.get(key) == wanted for key in ("replicas", "updatedReplicas", "availableReplicas"))
+
+
+LONGEST_WAIT = 600
+"""The seconds after which the ingress controller gives a silent request up."""
+
+
+def has_helper(pod: Json) -> bool:
+    """Whether a pod or a pod template has today's gateway, and not that of release 0.3."""
+    return any(container["name"] == "helper" for container in pod["spec"]["containers"])
+
+
+def why_unscheduled(pods: list[Json]) -> str:
+    for pod in pods:
+        for condition in pod["status"].get("conditions", ()):
+            if condition.get("reason") == "Unschedulable":
+                return str(condition["message"])
+    return ""
