@@ -6,7 +6,8 @@ tests/unit/model/test_defaults.py and tests/unit/app/test_running_values.py test
 
 from pathlib import Path
 
-from mlops_infra.app.site.running_values import earlier_values, note_values
+from mlops_infra.app.site.running_values import note_values
+from mlops_infra.migrations.unrecorded_values import earlier_values
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import changed_text
 from mlops_infra.model.loading.tree import parse_tree

@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(2400),
     pytest.mark.usefixtures("can_have_a_lab"),
-    pytest.mark.covers("app/site", "app/restore", "phases/record.py", "templates/record"),
+    pytest.mark.covers("app/site", "app/restore", "migrations", "phases/record.py", "templates/record"),
 ]
 
 RELEASES = {"0.5.0": "2ac697d4", "0.1.0": "ae928e7"}

@@ -36,6 +36,7 @@ pytestmark = [
         "addons/ml/templates/manifests/copier.yaml.j2",
         "addons/ml/templates/manifests/seaweedfs-pod.yaml.j2",
         "addons/ml/templates/seaweedfs.sh.j2",
+        "migrations/seaweedfs.py",
     ),
 ]
 

@@ -21,7 +21,8 @@ pytestmark = [
     pytest.mark.covers(
         "addons/ml/former_team.py",
         "addons/ml/image_rules.py",
-        "addons/ml/wide_rights.py",
+        "migrations/private_images.py",
+        "migrations/wide_rights.py",
         "addons/ml/login.py",
         "addons/ml/logins.py",
         "addons/ml/programs/keeper/logins.py",

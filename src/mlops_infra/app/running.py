@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.migrations import single_master_taint
+from mlops_infra.migrations.padded_numbers import with_running_numbers
 from mlops_infra.model.omitted import is_omitted
 from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import minor_of, parse_version
@@ -41,8 +42,16 @@ def as_running(
     `upgrade`: the components that get the version of cluster.yaml.
     `runtimes`: the packages of containerd on nodes that `seen` leaves out.
     """
-    context, found = with_earlier_readings(context, seen)
-    context = _with_running_store(context, seen)
+    found = []
+    record = record_of(context.cluster, seen.facts)
+    cluster = with_running_numbers(context.cluster, context.document, seen)
+    if single_master_taint.check(cluster, seen.api, record.config, context.loaded.path):
+        cluster = single_master_taint.apply(cluster)
+        found.append(single_master_taint.WARNING)
+    for keeper in having(KeepsData, cluster):
+        # Hosts that have no cluster have no stores.
+        cluster = keeper.as_running(cluster, seen.api, is_new=not record.members and not record.silent)
+    context = replace(context, cluster=cluster)
     for addon in having(GuardsPlans):
         cluster, findings = addon.decide_defaults(context.cluster, seen.api)
         context = replace(context, cluster=cluster)
@@ -89,15 +98,6 @@ def _versions(seen: Observation, runtimes: Mapping[str, Facts]) -> dict[str, str
         if installed:
             versions["containerd"] = max(installed, key=lambda version: parse_version(version) or ())
     return versions
-
-
-def _with_running_store(context: SiteContext, seen: Observation) -> SiteContext:
-    """The platform with the stores that it has. Hosts that have no cluster have none."""
-    for addon in having(KeepsData, context.cluster):
-        record = record_of(context.cluster, seen.facts)
-        is_new = not record.members and not record.silent
-        context = replace(context, cluster=addon.as_running(context.cluster, seen.api, is_new=is_new))
-    return context
 
 
 def _not_upgraded(context: SiteContext, api: Facts) -> frozenset[str] | None:

@@ -2,27 +2,40 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Any
 
 from mlops_infra.core import Change, Facts, Phase, Probe, PutFile, Secret, Sha256, Shell, Step, StepId
 from mlops_infra.engine.lock import LOCK_DIRECTORY
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.defaults import ARRIVING, KEPT
+from mlops_infra.model.omitted import Values, value_of
+from mlops_infra.phases.adopted import managed_components
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import File
 
-__all__ = ["CONFIG_COPY", "DIRECTORY", "FORMAT", "GUARD_NAMESPACE", "NAME", "VALUES_COPY", "record_phase"]
+__all__ = [
+    "CONFIG_COPY",
+    "DIRECTORY",
+    "FORMAT",
+    "GUARD_NAMESPACE",
+    "NAME",
+    "VALUES_COPY",
+    "record_phase",
+    "values_to_record",
+]
 
 NAME = "record"
 DIRECTORY = "/var/lib/mlops-infra"
 CONFIG_COPY = f"{DIRECTORY}/cluster.yaml"
 VALUES_COPY = f"{DIRECTORY}/applied-values.json"
-"""The values of the keys whose defaults can change. The files are written in the order of their names, so a master that
-has cluster.yaml without this one got it from a release before 0.6."""
+"""The values of the keys whose defaults can change. The files are written in the order of their names, so this one
+is there before cluster.yaml, as migrations/unrecorded_values.py requires."""
 FORMAT = 4
 """The format of all that this release writes to a platform. Raise it when the `up` of the last release would undo
-something, because a tool refuses to change a platform with a higher one. Releases before 0.4 noted none."""
+something, because a tool refuses to change a platform with a higher one."""
 GUARD_NAMESPACE = "needs-mlops-infra-0-4-or-later"
 """An empty namespace that stops the releases which read no format: their `up` refuses to delete it."""
 _CONFIG = Sha256(CONFIG_COPY)
@@ -63,6 +76,21 @@ def record_phase(cluster: Cluster, context: PhaseContext) -> Phase:
         if files
     )
     return Phase(NAME, "Copy of the configuration", steps)
+
+
+def values_to_record(cluster: Cluster, before: Values, sections: Collection[str] | None = None) -> dict[str, Any]:
+    """Returns the values of a platform after a run. A part that is switched off keeps its values, as it does its data.
+
+    `sections` are those of cluster.yaml that a partial run applies. The keys of the others stay as they were.
+    """
+    keys = [f"versions.{name}" for name in managed_components(cluster)]
+    keys += [kept.key for kept in KEPT if kept.applies(cluster)]
+    keys += [one.key for one in ARRIVING]
+    values = dict(before)
+    for key in keys:
+        if sections is None or key not in before or key.partition(".")[0] in sections:
+            values[key] = value_of(cluster, key)
+    return values
 
 
 def _file(path: str, text: Secret, context: PhaseContext) -> File:

@@ -10,11 +10,11 @@ from mlops_infra.addons.ml.image_rules import notes_on_images, owners, shared_pa
 from mlops_infra.addons.ml.object_store import STORE_PROBES
 from mlops_infra.addons.ml.registry import REGISTRY, catalogue_probes
 from mlops_infra.addons.ml.shared import STATE
-from mlops_infra.addons.ml.wide_rights import wide_rights
 from mlops_infra.app.guards.unread import unread_findings
 from mlops_infra.app.preflight_report import preflight_probes
 from mlops_infra.core import ABSENT, CommandFact, Facts
 from mlops_infra.engine.observation import Observation
+from mlops_infra.migrations.wide_rights import wide_rights
 from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.omitted import mark_omitted
 

@@ -7,7 +7,6 @@ import pytest
 import test_team
 from test_team import ADMIN, MASTERS
 
-from mlops_infra.addons.ml.wide_rights import wide_rights
 from mlops_infra.app.config_pull import pull_config
 from mlops_infra.app.inputs.phase_inputs import values_copy
 from mlops_infra.app.platform import Request, open_platform
@@ -15,10 +14,12 @@ from mlops_infra.app.restore.bundled_values import bundled_values
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.effective_config import effective_yaml
 from mlops_infra.app.site.for_mirror import load_for_lab, load_for_mirror
-from mlops_infra.app.site.running_values import earlier_values, note_values
+from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.user_files.before_apply import refuse_new_values
 from mlops_infra.core import ReadText, Unreadable
 from mlops_infra.errors import InfraError
+from mlops_infra.migrations.unrecorded_values import earlier_values
+from mlops_infra.migrations.wide_rights import wide_rights
 from mlops_infra.model.cluster import ENCRYPTION_FILE
 from mlops_infra.model.site import Site
 from mlops_infra.phases.record import CONFIG_COPY, VALUES_COPY

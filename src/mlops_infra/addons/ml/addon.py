@@ -20,11 +20,12 @@ from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, publ
 from mlops_infra.addons.ml.stages import STORES, own_stores, stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, PHASE, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
-from mlops_infra.addons.ml.wide_rights import wide_rights
 from mlops_infra.app.capabilities.data import ManagesCopies
 from mlops_infra.app.capabilities.logins import GrantsLogins, LoginStore
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
+from mlops_infra.migrations.seaweedfs import unnoted_store
+from mlops_infra.migrations.wide_rights import wide_rights
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.hosts import Host
@@ -157,8 +158,7 @@ class MlServices(
         with suppress(OSError, ValueError):
             name = site.object_store.read_text("utf-8").strip()
             return cluster.with_ml_store(name if name in STORE_NAMES else "")
-        # The releases that left no note had only SeaweedFS.
-        return cluster.with_ml_store(SEAWEEDFS if (site.secrets / ROOT).exists() and site.runs.exists() else "")
+        return cluster.with_ml_store(unnoted_store(site, ROOT))
 
     def kept_settings(self, before: Cluster, after: Cluster) -> Mapping[str, Any]:
         # Below three nodes the default is one instance, but the stores cannot shrink: the third waits for a new node.
@@ -215,7 +215,7 @@ class MlServices(
         return {"mlflow": (f"https://{public_host(cluster, 'mlflow')}", "")}
 
     def self_checked(self, cluster: Cluster) -> Iterable[str]:
-        # CloudNativePG moves the primary away from a cordoned node. Earlier releases have the operator's own budget.
+        # CloudNativePG moves the primary away from a cordoned node. Either budget may exist: ours, or the operator's.
         return f"{NAMESPACE}/postgres-one-primary", f"{NAMESPACE}/postgres-primary"
 
 

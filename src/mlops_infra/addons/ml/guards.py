@@ -10,9 +10,9 @@ from mlops_infra.addons.ml.salts import SALTS, Salts, maybe_restored
 from mlops_infra.addons.ml.shared import ROOT, STATE
 from mlops_infra.addons.ml.stages import own_stores
 from mlops_infra.core import Absent, Facts
+from mlops_infra.migrations.seaweedfs import seaweedfs_refusals
 from mlops_infra.model.checks.ml import outdated_store
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.access import team_record, team_record_probe
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
@@ -32,14 +32,9 @@ def refusals(cluster: Cluster, api: Facts, rotate: Collection[str] = ()) -> Iter
                 yield PreflightFinding("", "refuse", brief, "it cannot be changed", f"set `storage.class: {kind}`")
     if fault := outdated_store(cluster):
         yield PreflightFinding("", "warn", fault, "", "mlops-infra ml migrate")
-    if cluster.teams and SEAWEEDFS in cluster.ml_stores:
-        remedy = "remove `teams` from cluster.yaml, run `mlops-infra ml migrate`, and add them again"
-        yield PreflightFinding("", "refuse", "SeaweedFS cannot keep teams apart", "a key can read all buckets", remedy)
+    yield from seaweedfs_refusals(cluster, ROOT if ROOT in rotate else "")
     yield from _inheritances(cluster, api)
     yield from stranded_instances(cluster, api)
-    if ROOT in rotate and SEAWEEDFS in cluster.ml_stores:
-        cause = "instances of SeaweedFS with different secrets cannot talk to each other"
-        yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated yet", cause, "mlops-infra ml migrate")
     if ROOT in rotate and (dump := api.value(DUMP_PODS)) and not dump.get("status", {}).get("readyReplicas"):
         cause = "the pod `dump` is not ready, so the services would keep logins that no longer work"
         yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated now", cause, "mlops-infra ml status")

@@ -13,6 +13,7 @@ from mlops_infra.addons.ml.seaweedfs import seaweedfs_objects
 from mlops_infra.addons.ml.shared import NAMESPACE, S3_PORT, STATE, Stores
 from mlops_infra.core import Absent, ApiObject, Facts, Probe
 from mlops_infra.kube.objects import quantity
+from mlops_infra.migrations.seaweedfs import unnamed_store
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS, STORE_NAMES
 from mlops_infra.phases.addon.objects import Manifest, web_service
@@ -43,12 +44,8 @@ def store_of_claim(claim: str) -> str:
 
 
 def serving_store(noted: Mapping[str, str], with_claims: set[str]) -> str:
-    """The store that has the platform's objects; empty if it never had one. `noted`: the data of the ConfigMap STATE.
-
-    Releases that had only SeaweedFS noted its `copies`, and not its name.
-    """
-    unnamed = (name for name in STORE_NAMES if name in with_claims)
-    return noted.get("store") or next(unnamed, SEAWEEDFS if "copies" in noted else "")
+    """The store with the platform's objects; empty if it never had one. `noted`: the data of the ConfigMap STATE."""
+    return noted.get("store") or unnamed_store(noted, with_claims)
 
 
 def as_observed(cluster: Cluster, api: Facts) -> Cluster:

@@ -9,9 +9,10 @@ from ipaddress import ip_network
 from shlex import quote
 
 from mlops_infra.addons.ingress.names import TRANSFER_SECONDS
-from mlops_infra.addons.ml.image_rules import CATALOGUE_PAGE, awaits_catalogue, owners, shared_patterns
+from mlops_infra.addons.ml.image_rules import owners, shared_patterns
 from mlops_infra.addons.ml.shared import NAMESPACE, Stores, public_host
 from mlops_infra.core import ApiObject, Command, Facts, bracketed
+from mlops_infra.migrations.private_images import CATALOGUE_PAGE, awaits_catalogue
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import REPOSITORY
 from mlops_infra.phases.addon.manifests import manifests

@@ -18,7 +18,7 @@ from mlops_infra.app.site.generated import (
     generated_for,
     secret_sources,
 )
-from mlops_infra.app.site.running_values import values_text, values_to_record
+from mlops_infra.app.site.running_values import values_text
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.signing_keys import is_expired, signing_key
 from mlops_infra.app.user_files.secrets_and_keys import image_digests
@@ -36,7 +36,7 @@ from mlops_infra.phases.addon.capabilities import HasInputs
 from mlops_infra.phases.addon.manifests import pinned_files
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import AptKey, PhaseContext
-from mlops_infra.phases.record import FORMAT, VALUES_COPY
+from mlops_infra.phases.record import FORMAT, VALUES_COPY, values_to_record
 from mlops_infra.phases.user_addons.inputs import Prepared
 from mlops_infra.render.catalogue import artifact, fetch, version_key
 from mlops_infra.render.parsed import as_json, cached

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from mlops_infra.app.backup.bundle import Manifest
-from mlops_infra.app.site.running_values import earlier_values, values_in
+from mlops_infra.app.site.running_values import values_in
+from mlops_infra.migrations.unrecorded_values import earlier_values
 from mlops_infra.model.omitted import Values, with_kubernetes
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.phases.record import CONFIG_COPY, VALUES_COPY

@@ -40,7 +40,6 @@ from mlops_infra.app.restore.restore_preflight import (
 )
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.guards import format_findings
-from mlops_infra.app.site.new_defaults import arriving_defaults
 from mlops_infra.app.site.record import FORMAT_FILE, format_in
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.common.waiting import attempts
@@ -50,6 +49,7 @@ from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.engine.result import RunResult
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.migrations.new_defaults import arriving_defaults
 from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
 from mlops_infra.model.omitted import Values, is_omitted
 from mlops_infra.operations.restore import STATE, Master, Restore, emptied_command
@@ -181,7 +181,7 @@ def _restored_values(context: SiteContext, bundled: Values) -> Values:
 def _new_defaults(context: SiteContext, keys: bytes) -> tuple[str, ...]:
     """`keys` are those of etcd in the bundle."""
     has_policy = f"/registry/validatingadmissionpolicies/{POLICY.name}".encode() in keys.split()
-    return tuple(arriving_defaults(context, confines_pods=has_policy))
+    return tuple(arriving_defaults(context.cluster, context.document, context.running, confines_pods=has_policy))
 
 
 def _has_saved_volumes(context: SiteContext) -> bool:

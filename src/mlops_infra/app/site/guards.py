@@ -9,7 +9,6 @@ from mlops_infra.app.scope import Request
 from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import NEW_KEY, RECORDED, Generated, secret_sources
-from mlops_infra.app.site.new_defaults import arriving_defaults
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.recorded_values import recorded_values, unknown_values
 from mlops_infra.app.site.secrets import resolve
@@ -17,6 +16,7 @@ from mlops_infra.core import API, Phase, Plan
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
+from mlops_infra.migrations.new_defaults import arriving_defaults
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -68,7 +68,8 @@ def value_findings(
     ):
         yield unknown_values(record)
     elif record.members or record.config:
-        for line in arriving_defaults(context, confines_pods=seen.api.value(POLICY) is not None):
+        has_policy = seen.api.value(POLICY) is not None
+        for line in arriving_defaults(context.cluster, context.document, context.running, confines_pods=has_policy):
             yield PreflightFinding("", "note", line)
 
 

@@ -81,7 +81,7 @@ _PUBLIC_KEY = re.compile(r"\bage1[0-9a-z]{58}\b")
 
 @dataclass(frozen=True, slots=True, order=True)
 class Applied:
-    """One cluster.yaml that was applied. `time` (ISO 8601) and `who` are empty if an earlier release did it."""
+    """One cluster.yaml that was applied. `time` (ISO 8601) and `who` are empty if the log does not have it."""
 
     time: str
     digest: str
@@ -117,7 +117,7 @@ class Record:
     unread: Mapping[str, FailedReads] = field(default_factory=dict)
     """The files of the record that could not be read, by master; empty if one master has shown all of them."""
     values: Values | None = None
-    """The values that the platform runs with. Releases before 0.6 recorded none."""
+    """The values that the platform runs with. None if the masters have recorded none."""
     has_damaged_values: bool = False
     """Whether masters have the file with these values, and none of them can show an intact one."""
     encrypts: bool = False

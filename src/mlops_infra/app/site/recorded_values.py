@@ -7,8 +7,9 @@ from pathlib import Path
 
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.record import VALUES, Record, ask_masters
-from mlops_infra.app.site.running_values import earlier_values, note_values, noted_values, starting_values
+from mlops_infra.app.site.running_values import note_values, noted_values, starting_values
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
+from mlops_infra.migrations.unrecorded_values import earlier_values
 from mlops_infra.model.omitted import Values
 from mlops_infra.phases.preflight.finding import PreflightFinding
 

@@ -13,7 +13,7 @@ __all__ = ["declined_findings", "unnamed_node_findings"]
 
 
 def declined_findings(cluster: Cluster) -> Iterator[PreflightFinding]:
-    """Copies of the example cluster.yaml of earlier releases have this line without anybody's decision."""
+    """Warns of a declined firewall, because the line may have been copied without anybody's decision."""
     if not cluster.security.has_firewall:
         yield PreflightFinding(
             "",

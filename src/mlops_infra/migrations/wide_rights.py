@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mlops_infra.addons.ml.image_rules import awaits_catalogue
 from mlops_infra.common.text import some_of
+from mlops_infra.migrations.private_images import awaits_catalogue
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.finding import PreflightFinding
 

@@ -1,27 +1,20 @@
-"""What the first release read differently in cluster.yaml. A platform that has it keeps it."""
+"""Release 0.1 read `007` in cluster.yaml as the number 7. A platform that has such a number keeps it."""
 
 from __future__ import annotations
 
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Mapping
 from typing import Any
 
-from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import record_of
 from mlops_infra.engine.observation import Observation
-from mlops_infra.errors import ConfigError
 from mlops_infra.kube.node import nodes_in
 from mlops_infra.model.checks.doubts import respelled
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.sections.base import Section
-from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT
 from mlops_infra.phases.host.kubelet_flags import FLAGS_FILE
 from mlops_infra.phases.kubeadm.drift import read_configuration
-from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["with_earlier_readings"]
+__all__ = ["with_running_numbers"]
 
 _COMPONENTS = {
     "api_server_args": ("apiServer",), "controller_manager_args": ("controllerManager",),
@@ -29,17 +22,12 @@ _COMPONENTS = {
 }  # fmt: skip
 
 
-def with_earlier_readings(context: SiteContext, seen: Observation) -> tuple[SiteContext, list[PreflightFinding]]:
-    """The platform to plan for, and a warning for what the file itself has none for."""
-    cluster, found = context.cluster, []
-    for keys, (number, _) in respelled(cluster, context.document).items():
+def with_running_numbers(cluster: Cluster, document: Mapping[str, Any], seen: Observation) -> Cluster:
+    """Returns the platform to plan for. `document` is the file without defaults."""
+    for keys, (number, _) in respelled(cluster, document).items():
         if _has(cluster, seen, keys, number):
             cluster = _with(cluster, keys, number)
-    if _is_closed_single_master(context, seen):
-        cluster = _with(cluster, ("hosts", "masters", 0, "taints"), (CONTROL_PLANE_TAINT,))
-        brief = "the only master keeps its taint, so it runs neither add-ons nor applications"
-        found.append(PreflightFinding("", "warn", brief, "", "to run them, add `taints: []` to it in cluster.yaml"))
-    return context if cluster is context.cluster else replace(context, cluster=cluster), found
+    return cluster
 
 
 def _has(cluster: Cluster, seen: Observation, keys: Keys, text: str) -> bool:
@@ -60,18 +48,6 @@ def _has(cluster: Cluster, seen: Observation, keys: Keys, text: str) -> bool:
         case ("kubelet", "extra_args", flag):
             files = (facts.value(FLAGS_FILE) or "" for facts in seen.facts.values())
             return any(f"--{flag}={text}" in file.replace('"', " ").split() for file in files)
-    return False
-
-
-def _is_closed_single_master(context: SiteContext, seen: Observation) -> bool:
-    """Not after its last worker was removed: that opens the master, and the applied file still has the worker."""
-    (master, *others), taint = context.cluster.nodes, CONTROL_PLANE_TAINT.as_object()
-    node = nodes_in(seen.api).get(master.name)
-    if others or master.taints is not None or node is None or taint not in (node.spec.get("taints") or ()):
-        return False
-    with suppress(ConfigError):
-        applied = load_text(record_of(context.cluster, seen.facts).config, context.loaded.path, strict=False).cluster
-        return len(applied.nodes) == 1 and applied.nodes[0].taints is None
     return False
 
 
