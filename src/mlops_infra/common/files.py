@@ -3,31 +3,50 @@
 from __future__ import annotations
 
 import os
-import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import BinaryIO
 
-__all__ = ["replace_file"]
+__all__ = ["open_atomically", "replace_file", "write_atomically"]
+
+
+@contextmanager
+def open_atomically(path: Path, mode: int = 0o666, *, durable: bool = False) -> Iterator[BinaryIO]:
+    """Yields a new file, which takes the place of `path`, even of a symbolic link, if the block succeeds.
+
+    The umask applies to `mode`. A `durable` file reaches the disk first, so that a power cut cannot empty it.
+    """
+    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+    try:
+        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            yield file
+            if durable:
+                file.flush()
+                os.fsync(file.fileno())
+        temporary.replace(path)
+    except BaseException:
+        temporary.unlink(missing_ok=True)
+        raise
+
+
+def write_atomically(path: Path, content: bytes, mode: int = 0o666, *, durable: bool = False) -> None:
+    """Writes a whole file with `open_atomically`."""
+    with open_atomically(path, mode, durable=durable) as file:
+        file.write(content)
 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o644) -> None:
-    """Replaces a file atomically. An existing file keeps its mode and owner."""
+    """Durably replaces a file that a person may have set up: it keeps its mode, its owner and the links to it.
+
+    It needs Unix.
+    """
     try:
         before = path.stat()
     except FileNotFoundError:
         before = None
-    # For a symbolic link, replace its target.
-    target = path.resolve()
-    temporary = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        with os.fdopen(descriptor, "wb") as out:
-            out.write(content)
-            os.fchmod(out.fileno(), before.st_mode & 0o7777 if before else mode)
-            if before and os.geteuid() == 0:
-                os.fchown(out.fileno(), before.st_uid, before.st_gid)
-            out.flush()
-            os.fsync(out.fileno())
-        temporary.replace(target)
-    except BaseException:
-        temporary.unlink(missing_ok=True)
-        raise
+    with open_atomically(path.resolve(), 0o600, durable=True) as file:
+        file.write(content)
+        os.fchmod(file.fileno(), before.st_mode & 0o7777 if before else mode)
+        if before and os.geteuid() == 0:
+            os.fchown(file.fileno(), before.st_uid, before.st_gid)

@@ -1,11 +1,11 @@
-"""Waits for a condition."""
+"""Waits for a condition, and repeats what fails."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-__all__ = ["attempts"]
+__all__ = ["attempts", "tries"]
 
 
 def attempts(limit: float, pause: float) -> Iterator[float]:
@@ -15,3 +15,11 @@ def attempts(limit: float, pause: float) -> Iterator[float]:
     while time.monotonic() - began <= limit:
         time.sleep(pause)
         yield time.monotonic() - began
+
+
+def tries(pauses: Iterable[float]) -> Iterator[bool]:
+    """Yields whether this try is the last one: at once, and after each of the pauses."""
+    for pause in pauses:
+        yield False
+        time.sleep(pause)
+    yield True

@@ -21,7 +21,6 @@ __all__ = [
     "Style",
     "columns",
     "control",
-    "count_of",
     "is_terminal",
     "joined",
     "lines_of",
@@ -158,10 +157,6 @@ def _masked(value: Any, redact: Callable[[str], str]) -> Any:
     if isinstance(value, Mapping):
         return {key: _masked(one, redact) for key, one in value.items()}
     return [_masked(one, redact) for one in value] if isinstance(value, list | tuple) else value
-
-
-def count_of(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def columns(rows: Sequence[Sequence[str]]) -> list[str]:

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any, TextIO
 
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.common.text import count_of
 from mlops_infra.model.loading.problem import Problem
-from mlops_infra.terminal.console import count_of, style_for, write, write_json
+from mlops_infra.terminal.console import style_for, write, write_json
 
 __all__ = ["show_json", "show_text", "show_valid", "show_warnings", "show_written"]
 

@@ -9,9 +9,10 @@ from collections.abc import Sequence
 
 from mlops_infra.app.doctor.fix import Repairs
 from mlops_infra.app.doctor.history import Comparison
+from mlops_infra.common.text import count_of
 from mlops_infra.doctor.check import Check, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
-from mlops_infra.terminal.console import Style, count_of, joined, lines_of, one_line
+from mlops_infra.terminal.console import Style, joined, lines_of, one_line
 
 __all__ = ["comparison_text", "diagnosis_text", "explanation_text", "repairs_text"]
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from mlops_infra.common.text import count_of
 from mlops_infra.core import API, Change, HostProblem, Kind, Plan, PlannedOperation, PlannedStep
-from mlops_infra.terminal.console import Style, count_of, joined, lines_of, one_line
+from mlops_infra.terminal.console import Style, joined, lines_of, one_line
 from mlops_infra.ui.foreign_work import foreign_work_lines
 
 __all__ = ["hosts_text", "overview_text", "plan_text", "problems_text", "question_text", "summary"]

@@ -6,9 +6,10 @@ from collections.abc import Iterable, Sequence
 
 from mlops_infra.app.site.runs import PastRun
 from mlops_infra.app.status import Backend, Balancer, Node, Status
+from mlops_infra.common.text import count_of
 from mlops_infra.core import API, Outcome, StepId, StepResult
 from mlops_infra.errors import ExitCode
-from mlops_infra.terminal.console import Style, count_of, joined, lines_of, table
+from mlops_infra.terminal.console import Style, joined, lines_of, table
 from mlops_infra.ui.foreign_work import foreign_work_lines
 from mlops_infra.ui.plan import hosts_text, problems_text
 from mlops_infra.ui.progress import NOT_RUN

@@ -7,8 +7,9 @@ from datetime import datetime
 
 from mlops_infra.app.report.overview import HostUpdates, Overview, Workload
 from mlops_infra.app.report.part_status import PartStatus
+from mlops_infra.common.text import count_of
 from mlops_infra.doctor.check import Severity
-from mlops_infra.terminal.console import Style, count_of, one_line, table
+from mlops_infra.terminal.console import Style, one_line, table
 from mlops_infra.ui.plan import hosts_text
 from mlops_infra.ui.report import status_text
 

@@ -11,8 +11,9 @@ from mlops_infra.app.volumes.restic import Line, Snapshot, Snapshots
 from mlops_infra.app.volumes.restore import VolumeRestore, VolumeRestored, next_step
 from mlops_infra.app.volumes.save import Saved
 from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import count_of
 from mlops_infra.core.left_out import LeftOut
-from mlops_infra.terminal.console import Style, count_of, joined, one_line, table
+from mlops_infra.terminal.console import Style, joined, one_line, table
 from mlops_infra.ui.terminal import View, as_text
 
 __all__ = [

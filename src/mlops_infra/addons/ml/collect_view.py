@@ -7,7 +7,8 @@ from typing import Any
 
 from mlops_infra.addons.ml.collect import Collected, Garbage
 from mlops_infra.common.sizes import size_text
-from mlops_infra.terminal.console import Style, count_of
+from mlops_infra.common.text import count_of
+from mlops_infra.terminal.console import Style
 
 __all__ = ["collected_shape", "collected_text", "garbage_text"]
 

@@ -15,6 +15,7 @@ from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse
+from mlops_infra.common.text import count_of
 from mlops_infra.common.waiting import attempts
 from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import ConfigError, InfraError
@@ -22,7 +23,6 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
 from mlops_infra.phases.access import team_record
 from mlops_infra.pod.contract.store_needs import Need
-from mlops_infra.terminal.console import count_of
 
 __all__ = ["MlRestore", "RestoreMl", "metadata_notes"]
 

@@ -10,8 +10,8 @@ import typer
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import count_of
 from mlops_infra.errors import Declined, UsageError
-from mlops_infra.terminal.console import count_of
 
 if TYPE_CHECKING:
     from mlops_infra.client.runs.remove import Removed
