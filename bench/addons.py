@@ -9,15 +9,13 @@ from __future__ import annotations
 
 import sys
 import time
-from pathlib import Path
 from statistics import median
 
-from own_lab import Lab, bench_lab
-from results import publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from addon_site import CHARTS, three_hosts
 from failure_site import configure
+from own_lab import Lab, bench_lab
+from results import publish
 
 RUNS, MOST_SECONDS = 9, 0.5
 ADDONS = [

@@ -6,6 +6,7 @@ import os
 import platform
 import statistics
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +15,8 @@ from pathlib import Path
 # An installed program has compiled bytecode. In a checkout Python writes it at the first run, unless that is
 # disabled: then every run would compile the source code, and the measurement would include that.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+# The benchmarks build their labs with the helpers of the tests.
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 
 __all__ = ["Run", "at_rest", "interleaved", "machine", "median", "processors", "run", "table"]
 

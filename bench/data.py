@@ -12,10 +12,9 @@ from datetime import datetime
 from pathlib import Path
 from statistics import median
 
-from results import publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from ml_site import HOSTS, ml_platform
+from results import publish
 from workbench_site import Member
 
 from mlops_infra.model.releases.addons import addon_images

@@ -14,7 +14,6 @@ from typing import Any
 
 from common import machine
 
-sys.path.append(str(Path(__file__).parents[1] / "tests"))
 from maintenance.check_pages import address_of
 
 _PAGE = Path(__file__).parents[1] / "docs/reference/faults.md"

@@ -15,9 +15,9 @@ from http.client import HTTPConnection
 from pathlib import Path
 from statistics import median
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from results import publish
 
-sys.path.append(str(Path(__file__).parents[1] / "tests"))
 from local_replica import environment, free_port, local_gateway, process, until
 
 MODEL, LLAMA_CPP, TOKENS, TIMES = "HuggingFaceTB/SmolLM2-135M-Instruct", "llama.cpp=9222=cpu*", 32, 15

@@ -6,15 +6,13 @@ import json
 import subprocess
 import sys
 import time
-from pathlib import Path
 from typing import Any, Self
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from own_lab import MASTERS, Lab, without_addons
+from platform_lab import WEBSITE, website
 
 from mlops_infra.lab.poll import READABLE
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
-from platform_lab import WEBSITE, website
 
 __all__ = ["KUBECTL", "Load", "deploy_website", "only_ingress"]
 

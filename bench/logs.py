@@ -12,19 +12,16 @@ import sys
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 from common import median, run
+from log_store import arrive_once, http, store_pod, talk
 from own_lab import PROGRAM, Lab, bench_lab
+from platform_lab import PlatformLab
 from results import publish
 
 from mlops_infra.addons.logging.elk import INDEX
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
-from log_store import arrive_once, http, store_pod, talk
-from platform_lab import PlatformLab
 
 MOST_MIB, MOST_SECONDS = 250, 0.2
 LINES, BATCH = 1_000_000, 20_000

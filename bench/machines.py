@@ -13,19 +13,17 @@ from __future__ import annotations
 import os
 import sys
 import time
-from pathlib import Path
 from typing import Any
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from fresh import OFF
 from load import KUBECTL, Load, deploy_website, only_ingress
 from own_lab import MASTERS, Lab, bench_lab
+from platform_lab import PlatformLab, wait_for
 from results import Part, measured, publish
+from updates import updates_for
 
 from mlops_infra.doctor.check import list_containers
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
-from platform_lab import PlatformLab, wait_for
-from updates import updates_for
 
 VIP, BALANCERS = "10.110.190.20", ("lb-1", "lb-2")
 MOST_SHARE, MOST_SECONDS = 1.3, 60

@@ -14,13 +14,12 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from results import Part, measured, publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from earlier_release import earlier_release
 from failure_site import configure
 from ml_site import User, ml_platform, primary, program_on_path, up, wait_until_healthy
 from platform_lab import PlatformLab, wait_for
+from results import Part, measured, publish
 from webhook import PORT, Webhook
 
 BRIDGE, GIB = "10.119.42.1", 2**30

@@ -18,10 +18,9 @@ from pathlib import Path
 from statistics import median
 
 import boto3
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
-
-sys.path += [str(Path(__file__).parents[1] / "tests/lab")]
 from ml_client import LOGIN, MLFLOW, TRUST, content_of, request
 
 MODEL = MLFLOW.replace("mlflow.", "wine.")

@@ -13,13 +13,12 @@ import sys
 from pathlib import Path
 from statistics import median
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
+from addon_site import three_hosts
+from failure_site import configure
 from load import KUBECTL
 from own_lab import Lab, bench_lab
 from results import publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
-from addon_site import three_hosts
-from failure_site import configure
 
 SECONDS, ROUNDS, LEAST_SHARE = 1, 21, 0.9
 RECEIVER = """

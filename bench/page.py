@@ -13,13 +13,12 @@ import time
 from pathlib import Path
 from statistics import median
 
-from results import publish
-from workbench import seconds
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from ml_platforms import ONE_NODE
 from ml_site import ml_platform
 from page_checks import RemoteTab, browser_tab, served_page
+from results import publish
+from workbench import seconds
 from workbench_site import Member
 
 from mlops_infra.client.page.reads import FRESH_SECONDS

@@ -13,13 +13,11 @@ from pathlib import Path
 from statistics import median
 
 from common import at_rest
-from results import publish
-from workbench import SERVER, seconds
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from failure_site import configure
 from ml_platforms import ONE_NODE
 from ml_site import ml_platform, up
+from results import publish
+from workbench import SERVER, seconds
 from workbench_site import ONE_REPLICA, Member
 
 ROUNDS, RUNS = 3, 7

@@ -15,11 +15,9 @@ from datetime import datetime
 from pathlib import Path
 
 from common import at_rest
-from results import publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from ml_platforms import ONE_NODE
 from ml_site import ml_platform
+from results import publish
 from workbench_site import Member
 from writers import API, CURL
 

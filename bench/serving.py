@@ -17,13 +17,12 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from results import publish
 
+from local_replica import environment, free_port, local_gateway, model_server, process, until
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 from mlops_infra.pod.common.web import RequestError, request
-
-sys.path.append(str(Path(__file__).parents[1] / "tests"))
-from local_replica import environment, free_port, local_gateway, model_server, process, until
 
 RIVALS = Path(__file__).parent / "rivals/serving"
 MODELS, CALLERS, SECONDS = ("linear", "forest", "torch"), 32, int(os.environ.get("BENCH_SECONDS", "4"))

@@ -17,10 +17,9 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from results import Part, measured, publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from ml_site import ml_platform, running_lab
+from results import Part, measured, publish
 from workbench_site import Member
 
 from mlops_infra.model.releases.addons import addon_images

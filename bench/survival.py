@@ -13,20 +13,18 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
+from failure_site import DOMAIN, LB, database, merge
 from load import KUBECTL, deploy_website
 from own_lab import Lab, bench_lab
+from platform_lab import WEBSITE, PlatformLab, wait_for
 from results import publish
+from webhook import ADDRESS, PORT, Webhook
 
 from mlops_infra.kube.pod import Pod
 from mlops_infra.lab.poll import READABLE
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
-from failure_site import DOMAIN, LB, database, merge
-from platform_lab import WEBSITE, PlatformLab, wait_for
-from webhook import ADDRESS, PORT, Webhook
 
 OFF, MOST_SECONDS, MOST_MEMORY = 70, 60, 400
 """Seconds without power; seconds until monitoring and MetalLB's addresses must answer; MiB for the second replicas."""

@@ -14,14 +14,12 @@ from __future__ import annotations
 
 import sys
 import time
-from pathlib import Path
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from load import KUBECTL, Load, deploy_website, only_ingress
 from own_lab import LB, MASTERS, NODES, Lab, bench_lab
-from results import publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from platform_lab import STOPS, UPGRADES
+from results import publish
 
 FIRST = UPGRADES[0]
 SHARE = 0.5

@@ -9,14 +9,12 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from pathlib import Path
 
+import common  # noqa: F401 - it puts the tests' helpers on the path
+from failure_site import LB, configure, database, vault
 from load import KUBECTL
 from own_lab import Lab, bench_lab
 from results import publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
-from failure_site import LB, configure, database, vault
 
 MOST_SHARE = 1.2
 RANDOM = "openssl enc -aes-128-ctr -pbkdf2 -pass pass:$$ </dev/zero 2>/dev/null | head -c"

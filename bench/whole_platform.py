@@ -17,7 +17,6 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 from common import median, table
@@ -25,14 +24,12 @@ from fresh import journal_of, split_of
 from own_lab import LB, MASTERS, WORKERS, Lab, bench_lab, without_addons
 from readings import Fault, Memory, arrivals, memory_of, memory_table, waiting_times
 from results import Part, measured, publish
+from webhook import ADDRESS, PORT, Webhook
 from weekly import Command, tried, wait_healthy
 
 from mlops_infra.addons.monitoring.alert_rules import shipped_rules, with_delay
 from mlops_infra.lab.cgroup import discover
 from mlops_infra.phases.context import TEXTFILES
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
-from webhook import ADDRESS, PORT, Webhook
 
 WHOLE, MORE = 4.0, 1.0
 """The bound for `up` without changes, and for the share of the add-ons, in seconds."""

@@ -19,12 +19,11 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from results import Part, measured, publish
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
+import common  # noqa: F401 - it puts the tests' helpers on the path
 from earlier_release import earlier_release
 from ml_site import DOMAIN, ml_platform, program_on_path
 from platform_lab import wait_for
+from results import Part, measured, publish
 from workbench_site import Member
 
 RELEASE = "0561805f"

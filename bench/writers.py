@@ -18,12 +18,10 @@ from pathlib import Path
 from statistics import median
 
 from common import at_rest
-from results import Part, publish
-from snapshots import IMAGE, RCLONE, REMOTE
-
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 from ml_site import ml_platform, running_lab
 from platform_lab import wait_for
+from results import Part, publish
+from snapshots import IMAGE, RCLONE, REMOTE
 from workbench_site import Member
 
 WRITERS = 8
