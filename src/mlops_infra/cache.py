@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from mlops_infra import __version__
+from mlops_infra.common.files import write_atomically
 
 __all__ = ["COMPILED", "cache_directory", "keeping_compiled_code"]
 
@@ -57,15 +58,9 @@ def _read(path: Path) -> dict[str, bytes]:
 
 
 def _write(path: Path) -> None:
-    import tempfile  # most runs write nothing
-
     content = marshal.dumps(COMPILED)
     path.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=path.parent, prefix=".compiled-") as folder:
-        staged = Path(folder, path.name)
-        staged.touch(0o600)
-        staged.write_bytes(_checksum(content) + content)
-        staged.replace(path)
+    write_atomically(path, _checksum(content) + content, 0o600)
 
 
 def _checksum(content: bytes) -> bytes:

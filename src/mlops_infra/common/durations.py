@@ -59,14 +59,16 @@ def span_text(seconds: int) -> str:
 
 
 def duration_text(seconds: float) -> str:
-    """Returns how long something took, such as `48 s`, `3 min 5 s`, `2 h 5 min` or `3 days`."""
-    minutes, rest = divmod(int(seconds), 60)
+    """Returns how long something took, such as `0.4 s`, `48 s`, `3 min 05 s`, `2 h 5 min` or `3 days`."""
+    if seconds < 10:
+        return f"{seconds:.1f} s"
+    minutes, rest = divmod(round(seconds), 60)
     hours, minutes = divmod(minutes, 60)
     if hours >= 48:
         return f"{hours // 24} days"
     if hours:
         return f"{hours} h {minutes} min"
-    return f"{minutes} min {rest} s" if minutes else f"{rest} s"
+    return f"{minutes} min {rest:02} s" if minutes else f"{rest} s"
 
 
 def age_text(seconds: float, *, compact: bool = False) -> str:

@@ -3,6 +3,14 @@
 from __future__ import annotations
 
 import re
+from decimal import Decimal
+
+_FACTORS = {
+    **{f"{prefix}i": Decimal(1024) ** n for n, prefix in enumerate("KMGTPE", 1)},
+    **{prefix: Decimal(1000) ** n for n, prefix in enumerate(("n", "u", "m", "", "k", "M", "G", "T", "P", "E"), -3)},
+}
+_NUMBER = r"[+-]?(?:[0-9]{1,20}(?:\.[0-9]*)?|\.[0-9]+)"
+_QUANTITY = re.compile(rf"({_NUMBER})(?:([KMGTPE]i|[numkMGTPE]|)|[eE]([+-]?[0-9]{{1,2}}))")
 
 
 def size_text(size: float | None) -> str:
@@ -17,10 +25,15 @@ def size_text(size: float | None) -> str:
 
 def bytes_of(size: str) -> float:
     """Returns the bytes of a size as Kubernetes writes it, and 0 for any other text."""
-    found = re.fullmatch(r"(\d+(?:\.\d+)?(?:[eE]\+?\d+)?)(?:(m)|([kKMGTP])(i?))?", size)
-    if not found:
-        return 0
-    number, milli, prefix, binary = found.groups()
-    if not prefix:
-        return float(number) / (1000 if milli else 1)
-    return float(number) * float(1024 if binary else 1000) ** ("KMGTP".index(prefix.upper()) + 1)
+    return float(max(parse_quantity(size) or 0, 0))
+
+
+def parse_quantity(text: str) -> Decimal | None:
+    """Returns a Kubernetes quantity such as 10Gi, 1.5G or 500m as a number, and None for other text."""
+    found = _QUANTITY.fullmatch(text)
+    if found is None:
+        return None
+    number, suffix, exponent = found.groups()
+    if exponent:
+        return Decimal(number) * Decimal(10) ** int(exponent)
+    return Decimal(number) * _FACTORS[suffix]

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any
+
+from mlops_infra.common.sizes import parse_quantity
 
 __all__ = [
     "WORKLOAD_KINDS",
     "Object",
     "all_hold",
     "node_of_volume",
-    "parse_quantity",
     "quantity",
     "selector_text",
     "selects",
@@ -20,12 +20,6 @@ __all__ = [
 
 WORKLOAD_KINDS = ("Deployment", "DaemonSet", "StatefulSet")
 """The kinds that keep pods running."""
-_FACTORS = {
-    **{f"{prefix}i": Decimal(1024) ** n for n, prefix in enumerate("KMGTPE", 1)},
-    **{prefix: Decimal(1000) ** n for n, prefix in enumerate(("n", "u", "m", "", "k", "M", "G", "T", "P", "E"), -3)},
-}
-_NUMBER = r"[+-]?(?:[0-9]{1,20}(?:\.[0-9]*)?|\.[0-9]+)"
-_QUANTITY = re.compile(rf"({_NUMBER})(?:([KMGTPE]i|[numkMGTPE]|)|[eE]([+-]?[0-9]{{1,2}}))")
 
 
 class Object:
@@ -79,17 +73,6 @@ def node_of_volume(volume: Mapping[str, Any]) -> str:
             if one.get("key") == "kubernetes.io/hostname" and one.get("values"):
                 return str(one["values"][0])
     return ""
-
-
-def parse_quantity(text: str) -> Decimal | None:
-    """Returns a Kubernetes quantity such as 10Gi, 1.5G or 500m as a number, and None for other text."""
-    found = _QUANTITY.fullmatch(text)
-    if found is None:
-        return None
-    number, suffix, exponent = found.groups()
-    if exponent:
-        return Decimal(number) * Decimal(10) ** int(exponent)
-    return Decimal(number) * _FACTORS[suffix]
 
 
 def quantity(text: object) -> Decimal:

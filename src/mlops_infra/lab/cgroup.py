@@ -13,6 +13,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from mlops_infra.common.waiting import attempts
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import CGROUP
 from mlops_infra.lab.shell import run, succeeds
@@ -166,10 +167,9 @@ class Hierarchies:
             return False
         word = ("FROZEN" if frozen else "THAWED") if not self.unified else str(int(frozen))
         file.write_text(word)
-        for _ in range(_ROUNDS):
+        for _ in attempts(_ROUNDS * _PAUSE, _PAUSE):
             if self.is_frozen(name) == frozen:
                 return True
-            time.sleep(_PAUSE)
         raise LabError(f"{name} could not be {'frozen' if frozen else 'thawed'} within {_ROUNDS * _PAUSE:g} s")
 
     def is_frozen(self, name: str) -> bool:
@@ -213,10 +213,9 @@ def _hold_unit(base: Path) -> None:
     run(
         ["systemd-run", "--quiet", f"--unit={_UNIT}", "-p", "Delegate=yes", "-p", "KillMode=process", "sh", "-c", _HOLD]
     )
-    for _ in range(_ROUNDS * 24):
+    for _ in attempts(60, _PAUSE):
         if (base / _HOLDER).is_dir():
             return
-        time.sleep(_PAUSE)
     raise LabError("systemd did not delegate a cgroup to the lab", remedy=f"systemctl status {_UNIT}")
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from ruamel.yaml import YAML
 
 from mlops_infra.builds.mirror import ensure_built, usable_source
+from mlops_infra.common.waiting import attempts
 from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, keys, machine, mirroring, network, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
@@ -205,16 +206,15 @@ def power_on(hosts: Sequence[TwinHost], lab: LabState, hierarchies: Hierarchies,
 
 def _await(one: TwinHost, hierarchies: Hierarchies, deadline: float, emit: Emit) -> str:
     """Waits until systemd has started and sshd responds. Returns an error message, empty on success."""
-    began, word = time.monotonic(), ""
-    while time.monotonic() < deadline:
+    word = ""
+    for seconds in attempts(deadline - time.monotonic(), 0.3):
         pid = host.leader(one.name, hierarchies)
-        if pid is None and time.monotonic() - began > 5 and not hierarchies.processes(one.name):
+        if pid is None and seconds > 5 and not hierarchies.processes(one.name):
             return f"{one.name}: its container stopped\n{host.console(one.name)}"
         word = host.system_state(pid) if pid else ""
         if word in _READY and machine.answers(one.address, one.ssh_port):
             _note(emit, word, one.name)
             return ""
-        time.sleep(0.3)
     return f"{one.name}: {word or 'systemd does not respond'} after {_BOOT_DEADLINE:g} s\n{host.console(one.name)}"
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.lab.paths import NETWORK_NAMESPACE
 from mlops_infra.lab.shell import succeeds
 
@@ -71,9 +72,7 @@ class Kernel:
         return data.get("sysctls", {}), data.get("modules", [])
 
     def _save(self, values: dict[str, list[int]], loaded: list[str]) -> None:
-        fresh = self.record.with_suffix(".new")
-        fresh.write_text(json.dumps({"sysctls": values, "modules": loaded}))
-        fresh.rename(self.record)
+        write_atomically(self.record, json.dumps({"sysctls": values, "modules": loaded}).encode())
 
 
 def answers(address: str, port: int) -> bool:

@@ -6,9 +6,10 @@ import fcntl
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import LOCK, STATE, STATE_FILE
 from mlops_infra.lab.requirements import need_root
@@ -28,10 +29,8 @@ class LabState:
 def save(state: LabState, path: Path = STATE_FILE) -> None:
     """Writes the state file atomically."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    data = {"config": str(state.config), "twin": state.twin.as_data()}
-    fresh = path.with_suffix(".new")
-    fresh.write_text(json.dumps(data, indent=1))
-    fresh.rename(path)
+    data = {"config": str(state.config), "twin": asdict(state.twin)}
+    write_atomically(path, json.dumps(data, indent=1).encode())
 
 
 def load(path: Path = STATE_FILE) -> LabState | None:

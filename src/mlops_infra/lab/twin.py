@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from mlops_infra.lab.errors import LabError
@@ -72,13 +72,9 @@ class Twin:
         names = ", ".join(host.name for host in self.hosts)
         raise LabError(f"the lab has no host {name}", cause=f"its hosts are {names}", remedy="mlops-infra lab status")
 
-    def as_data(self) -> dict[str, Any]:
-        # Earlier releases use this lab too, and refuse a key that they do not know.
-        return asdict(self, dict_factory=lambda pairs: dict(pair for pair in pairs if pair != ("nas", "")))
-
     @classmethod
     def from_data(cls, data: dict[str, Any]) -> Twin:
-        """The reverse of `as_data`, also for parsed JSON. Raises KeyError or TypeError for invalid data."""
+        """The reverse of `asdict`, also for parsed JSON. Raises KeyError or TypeError for invalid data."""
         hosts = tuple(TwinHost(**{**host, "addresses": tuple(host["addresses"])}) for host in data["hosts"])
         return cls(name=data["name"], bridge=tuple(data["bridge"]), hosts=hosts)
 

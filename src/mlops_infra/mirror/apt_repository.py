@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import gzip
 import hashlib
-import os
 import re
 import tempfile
 import time
@@ -15,6 +14,7 @@ from datetime import datetime
 from email.utils import formatdate
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.mirror.cache import place, sha256_file
 from mlops_infra.mirror.deb import read_control
 from mlops_infra.mirror.programs import run
@@ -137,8 +137,8 @@ class FlatRepository:
         release = self._release(parts).encode()
         parts |= {"Release": release, "Release.gpg": key.detach(release), "InRelease": key.clearsign(release)}
         for name, content in parts.items():
-            _write(self.directory / name, content)
-        _write(stamp, digest.encode())
+            write_atomically(self.directory / name, content)
+        write_atomically(stamp, digest.encode())
 
     def _release(self, parts: dict[str, bytes]) -> str:
         now = time.time()
@@ -172,12 +172,6 @@ def _same(one: Path, other: Path) -> bool:
     if one.samefile(other):
         return True
     return one.stat().st_size == other.stat().st_size and sha256_file(one) == sha256_file(other)
-
-
-def _write(path: Path, content: bytes) -> None:
-    staged = path.with_name(f".{path.name}.new")
-    staged.write_bytes(content)
-    os.replace(staged, path)  # noqa: PTH105
 
 
 def check_repository(directory: Path) -> None:

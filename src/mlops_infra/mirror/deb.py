@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from mlops_infra.common.files import open_atomically
 from mlops_infra.mirror.programs import compress, run
 
 __all__ = ["Deb", "DebFile", "read_control"]
@@ -71,21 +72,19 @@ class Deb:
     def write(self, directory: Path) -> Path:
         """Writes the package to `directory` and returns its path."""
         target = directory / self.filename
-        staged = directory / f".{self.filename}.new"
         plain, data = (directory / f".{self.filename}.{ending}" for ending in ("tar", "zst"))
         try:
             md5sums = self._write_data(plain)
             compress(plain, data)
-            with staged.open("wb") as out:
+            with open_atomically(target) as out:
                 out.write(_AR_MAGIC)
                 _ar_member(out, "debian-binary", io.BytesIO(b"2.0\n"), 4)
                 control = self._control_tar(md5sums)
                 _ar_member(out, "control.tar.gz", io.BytesIO(control), len(control))
                 with data.open("rb") as file:
                     _ar_member(out, "data.tar.zst", file, data.stat().st_size)
-            staged.replace(target)
         finally:
-            for left in (plain, data, staged):
+            for left in (plain, data):
                 left.unlink(missing_ok=True)
         return target
 

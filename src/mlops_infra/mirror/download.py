@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import BinaryIO
 
 import httpx
 
+from mlops_infra.common.files import open_atomically
 from mlops_infra.mirror.homes import PATIENCE
 from mlops_infra.mirror.progress import MirrorError, Say
 from mlops_infra.mirror.retries import connection_error, status_error, with_retries
@@ -22,10 +22,8 @@ __all__ = ["download", "read_document", "staged"]
 def staged(target: Path) -> Iterator[BinaryIO]:
     """A file that gets the name `target` only if the block succeeds."""
     target.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".", dir=target.parent) as folder:
-        with (part := Path(folder, "part")).open("wb") as file:
-            yield file
-        part.replace(target)
+    with open_atomically(target) as file:
+        yield file
 
 
 def read_document(client: httpx.Client, url: str, remedy: str, say: Say) -> bytes:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.cache import cache_directory
+from mlops_infra.common.files import write_atomically
 from mlops_infra.mirror.apt_repository import FlatRepository, SigningKey
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.oci import RegistryStore
@@ -75,9 +76,7 @@ class MirrorLayout:
             return {}
 
     def write_image_digests(self, digests: dict[str, str]) -> None:
-        staged = self.files / ".image-digests.json.new"
-        staged.write_text(json.dumps(digests, indent=1, sort_keys=True) + "\n")
-        staged.replace(self.digests_file)
+        write_atomically(self.digests_file, (json.dumps(digests, indent=1, sort_keys=True) + "\n").encode())
 
     @property
     def key_file(self) -> Path:

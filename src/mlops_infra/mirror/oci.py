@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.mirror.cache import Cache, Recipe, place, sha256_file
 from mlops_infra.mirror.programs import compress
 
@@ -315,9 +316,7 @@ class RegistryStore:
         target = self._blob(digest)
         if not target.exists():
             target.parent.mkdir(parents=True, exist_ok=True)
-            staged = target.with_name(".data.new")
-            staged.write_bytes(content)
-            staged.replace(target)
+            write_atomically(target, content)
         return digest
 
     def _link(self, repository: str, kind: str, digest: str) -> None:
@@ -327,6 +326,4 @@ class RegistryStore:
 
 def _write_link(path: Path, digest: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    staged = path.with_name(".link.new")
-    staged.write_text(digest)
-    staged.replace(path)
+    write_atomically(path, digest.encode())

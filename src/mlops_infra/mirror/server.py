@@ -12,6 +12,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from mlops_infra.common.waiting import attempts
 from mlops_infra.mirror.progress import MirrorError
 
 __all__ = ["FILES_PORT", "REGISTRY_PORT", "MirrorServer"]
@@ -57,10 +58,10 @@ class _Process:
             for number in (signal.SIGTERM, signal.SIGKILL):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, number)
-                deadline = time.monotonic() + patience
-                while self.pid() and time.monotonic() < deadline:
+                for _ in attempts(patience, 0.02):
                     _reap(pid)
-                    time.sleep(0.02)
+                    if not self.pid():
+                        break
                 if not self.pid():
                     break
         self.pid_file.unlink(missing_ok=True)

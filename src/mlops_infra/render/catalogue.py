@@ -6,13 +6,13 @@ This project contains no copy of an upstream manifest: each add-on pins its own 
 from __future__ import annotations
 
 import hashlib
-import tempfile
 from base64 import b64encode
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError
 
@@ -146,9 +146,7 @@ def fetch(
             remedy=f"compare it with {item.url} and correct the mirror; do not use a file with another checksum",
         )
     cache_dir.mkdir(parents=True, exist_ok=True)
-    with tempfile.NamedTemporaryFile(dir=cache_dir, prefix=".fetch-", delete=False) as staged:
-        staged.write(content)
-    Path(staged.name).replace(kept)
+    write_atomically(kept, content, 0o600)
     return content
 
 

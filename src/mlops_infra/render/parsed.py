@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import json
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.render.yaml import parse_documents
 
 __all__ = ["as_json", "cached"]
@@ -44,9 +44,7 @@ def cached(directory: Path, key: bytes, make: Callable[[], bytes]) -> bytes:
     # When the cache cannot be written the next run does the work again.
     with contextlib.suppress(OSError):
         directory.mkdir(parents=True, exist_ok=True)
-        with tempfile.NamedTemporaryFile(dir=directory, prefix=".parsed-", delete=False) as staged:
-            staged.write(_sum(body).encode() + b"\n" + body)
-        Path(staged.name).replace(kept)
+        write_atomically(kept, _sum(body).encode() + b"\n" + body, 0o600)
     return body
 
 

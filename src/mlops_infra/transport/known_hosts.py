@@ -6,13 +6,13 @@ Host names are not hashed, because paramiko needs 26 ms for a lookup in a hashed
 from __future__ import annotations
 
 import binascii
-import os
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.errors import ConfigError
 
 __all__ = ["HostKey", "read_known_hosts", "same_fingerprint", "write_known_hosts"]
@@ -75,14 +75,5 @@ def write_known_hosts(path: Path, keys: Mapping[str, Iterable[HostKey]]) -> None
     """Replace the file atomically, with mode 0600. Its directory is created with mode 0700."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     lines = [f"{name} {key.kind} {key.blob}\n" for name, found in keys.items() for key in found]
-    staged = path.with_name(f".{path.name}.{os.getpid()}")
-    descriptor = os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    try:
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            file.write("# Host keys of this platform, pinned by `mlops-infra hosts trust`.\n")
-            file.writelines(lines)
-            file.flush()
-            os.fsync(file.fileno())
-        staged.replace(path)
-    finally:
-        staged.unlink(missing_ok=True)
+    heading = "# Host keys of this platform, pinned by `mlops-infra hosts trust`.\n"
+    write_atomically(path, "".join([heading, *lines]).encode(), 0o600, durable=True)

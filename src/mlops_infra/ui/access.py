@@ -14,6 +14,7 @@ from mlops_infra.app.access.listing import Register
 from mlops_infra.app.access.revoke import Revocation
 from mlops_infra.app.access.runs import stop_commands
 from mlops_infra.app.site.grant_record import Grant
+from mlops_infra.common.durations import age_text
 from mlops_infra.pod.contract.run_login import TICKET
 from mlops_infra.terminal.console import Style, table
 
@@ -261,10 +262,7 @@ def _state(one: Grant, now: datetime) -> str:
         return "partly revoked"
     if one.has_expired(now):
         return "expired"
-    minutes = int((one.expires - now).total_seconds() // 60)
-    if minutes >= 2 * 1440:
-        return f"{minutes // 1440} d left"
-    return f"{minutes // 60} h left" if minutes >= 120 else f"{minutes} min left"
+    return f"{age_text((one.expires - now).total_seconds())} left"
 
 
 def _at(moment: datetime) -> str:

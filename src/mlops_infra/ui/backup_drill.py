@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.app.backup.drill import DrillResult
+from mlops_infra.common.durations import duration_text
 from mlops_infra.terminal.console import Style
 
 __all__ = ["drill_shape", "drill_text"]
@@ -29,16 +30,9 @@ def drill_text(done: DrillResult, style: Style) -> str:
         [
             *lines,
             f"time       {done.total:.1f} s until the API returned all objects ({took})",
-            f"age        the data is {_span(done.age)} old: later changes would be lost",
+            f"age        the data is {duration_text(done.age)} old: later changes would be lost",
         ]
     )
-
-
-def _span(seconds: float) -> str:
-    hours, rest = divmod(int(seconds), 3600)
-    if hours >= 48:
-        return f"{hours // 24} days"
-    return f"{hours} h {rest // 60} min" if hours else f"{rest // 60} min {rest % 60} s"
 
 
 def drill_shape(done: DrillResult) -> dict[str, Any]:

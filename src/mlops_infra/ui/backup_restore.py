@@ -13,6 +13,7 @@ from mlops_infra.app.restore.run_restore import Restored, Uploaded
 from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import first_lines
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
@@ -104,8 +105,7 @@ def loss_text(loss: DataLoss, since: str, style: Style) -> list[str]:
     ):
         if names:
             lines.append(f"  {len(names)} {word}:")
-            lines += [f"    {name}" for name in names[:_SHOWN]]
-            lines += [f"    … and {len(names) - _SHOWN} more (--json lists all)"] if len(names) > _SHOWN else []
+            lines += [f"    {name}" for name in first_lines(names, _SHOWN, "… and {} more (--json lists all)")]
     if not loss.back_known:
         lines.append("  objects deleted since will exist again; this bundle is too old to list them")
     return lines

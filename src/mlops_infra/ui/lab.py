@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TextIO
 
+from mlops_infra.common.durations import duration_text
 from mlops_infra.core import Activity, Emit, Event, EventKind
 from mlops_infra.lab.host import HostStatus, Power
 from mlops_infra.terminal.console import Style, style_for, write, write_json
@@ -97,14 +98,6 @@ def table(status: LabStatus, style: Style) -> str:
 
 def _row(host: HostStatus) -> tuple[str, ...]:
     memory = "" if host.memory is None else f"{host.memory / (1 << 20):.0f} MiB"
-    uptime = "" if host.uptime is None else _duration(host.uptime)
+    uptime = "" if host.uptime is None else duration_text(host.uptime)
     release = _RELEASES.get(host.codename, host.codename)
     return (host.name, host.address, release, _fault(host) or "running", memory, uptime)
-
-
-def _duration(seconds: float) -> str:
-    minutes, left = divmod(int(seconds), 60)
-    hours, minutes = divmod(minutes, 60)
-    if hours:
-        return f"{hours} h {minutes} min"
-    return f"{minutes} min {left} s" if minutes else f"{left} s"

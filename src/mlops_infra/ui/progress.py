@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TextIO
 
+from mlops_infra.common.text import first_lines
 from mlops_infra.core import API, Event, EventKind, Outcome, Phase, StepId
 from mlops_infra.terminal.console import Style, is_terminal, printable, style_for, write
 from mlops_infra.terminal.redact import redact
@@ -103,7 +104,7 @@ class Board:
                     step.host, (since, f"{where(step)}: {now - since:.0f} s so far: {text or 'running'}")
                 )
         lines = [line for _, line in sorted(by_host.values())]
-        return lines[:_SLOWEST] + ([f"and {len(lines) - _SLOWEST} more hosts"] if len(lines) > _SLOWEST else [])
+        return first_lines(lines, _SLOWEST, "and {} more hosts")
 
     def _phase_row(self, name: str, state: _PhaseState, style: Style) -> str:
         running = sum(1 for step in self.running if step.phase == name)

@@ -6,11 +6,11 @@ from typing import Any
 
 from mlops_infra.app.restore.restore import RestorePlan
 from mlops_infra.app.upgrade.rehearse import Rehearsed
+from mlops_infra.common.durations import duration_text
 from mlops_infra.errors import ExitCode
 from mlops_infra.terminal.console import Style
 from mlops_infra.ui.backup_restore import restore_views
 from mlops_infra.ui.terminal import View, as_text, silent
-from mlops_infra.ui.timeline import duration
 from mlops_infra.ui.upgrade import upgrade_views, upgraded_shape
 
 __all__ = ["rehearsal_views", "rehearsed_shape", "rehearsed_text"]
@@ -30,10 +30,10 @@ def rehearsed_text(done: Rehearsed, style: Style) -> str:
     lines = [
         "",
         style.strong(f"Rehearsal with {done.bundle.name}, on a copy of the hosts on this machine"),
-        f"restored   Kubernetes {done.start} in {duration(done.restored.seconds)}",
+        f"restored   Kubernetes {done.start} in {duration_text(done.restored.seconds)}",
     ]
     for version, seconds in (upgraded.finished if upgraded else {}).items():
-        lines.append(f"upgraded   to {version} in {duration(seconds)}")
+        lines.append(f"upgraded   to {version} in {duration_text(seconds)}")
     for name, one in done.polled.items():
         word = style.warn(f"{len(one.failed)} failed") if one.failed else style.good("none failed")
         lines.append(f"{name.ljust(10)} {one.requests} requests, {word}")

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import datetime
 
 from mlops_infra.app.report.overview import HostUpdates, Overview, Workload
 from mlops_infra.app.report.part_status import PartStatus
+from mlops_infra.common.durations import age_text
 from mlops_infra.common.text import count_of
 from mlops_infra.doctor.check import Severity
 from mlops_infra.terminal.console import Style, one_line, table
@@ -81,7 +81,7 @@ def _certificate(overview: Overview, style: Style) -> str:
 def _backup(overview: Overview, style: Style) -> str:
     if overview.backup is None:
         return style.warn("none yet (`mlops-infra backup etcd`)")
-    return f"{_ago(overview.backup, overview.at)}: {overview.backup_path}"
+    return f"{age_text((overview.at - overview.backup).total_seconds())} ago: {overview.backup_path}"
 
 
 def _updates(hosts: tuple[HostUpdates, ...], style: Style) -> list[str]:
@@ -98,14 +98,6 @@ def _updates(hosts: tuple[HostUpdates, ...], style: Style) -> list[str]:
     if not lines:
         return ["none in the package lists of the hosts" if hosts else "unknown"]
     return [*lines, "`mlops-infra hosts patch` shows and installs them"]
-
-
-def _ago(at: datetime, now: datetime) -> str:
-    seconds = max(0, int((now - at).total_seconds()))
-    for size, unit in ((86400, "day"), (3600, "hour"), (60, "minute")):
-        if seconds >= size:
-            return f"{count_of(seconds // size, unit)} ago"
-    return "just now"
 
 
 def _findings(overview: Overview, style: Style) -> list[str]:

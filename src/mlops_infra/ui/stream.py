@@ -8,6 +8,8 @@ from typing import Any
 
 from mlops_infra.app.logs.from_hosts import Line, is_part
 from mlops_infra.app.report.events import EventGroup
+from mlops_infra.common.durations import age_text
+from mlops_infra.common.text import some_of
 from mlops_infra.terminal.console import Style, joined, lines_of
 
 __all__ = ["events_text", "line_text", "lines_shape", "no_lines_text"]
@@ -46,20 +48,10 @@ def events_text(found: Iterable[EventGroup], now: datetime | None, style: Style)
     """
     lines = []
     for one in found:
-        shown = ", ".join(one.objects[:_OBJECTS])
-        rest = len(one.objects) - _OBJECTS
-        where = f"{shown} and {rest} more" if rest > 0 else shown
+        where = some_of(one.objects, _OBJECTS)
         mark = style.warn if one.warning else style.strong
         times = f" ×{one.count}" if one.count > 1 else ""
-        when = _ago(one.last, now) if now else f"{one.last:%H:%M:%S}"
+        when = f"{age_text((now - one.last).total_seconds(), compact=True)} ago" if now else f"{one.last:%H:%M:%S}"
         lines.append(f"{when:>8}  {mark(one.reason)}{times}  {where}")
         lines += [style.dim(f"          {text}") for text in lines_of(one.message)[:3]]
     return joined(lines) or "No events."
-
-
-def _ago(at: datetime, now: datetime) -> str:
-    seconds = max(0, int((now - at).total_seconds()))
-    for size, unit in ((86400, "d"), (3600, "h"), (60, "m")):
-        if seconds >= size:
-            return f"{seconds // size} {unit} ago"
-    return f"{seconds} s ago"

@@ -8,9 +8,10 @@ from itertools import groupby
 
 from mlops_infra.app.site.runs import PastRun
 from mlops_infra.app.site.timeline import Span
+from mlops_infra.common.durations import duration_text
 from mlops_infra.terminal.console import Style, columns
 
-__all__ = ["duration", "longest_text", "timeline_page", "timeline_text"]
+__all__ = ["longest_text", "timeline_page", "timeline_text"]
 
 _BAR = 40
 """The width of the bars in characters."""
@@ -20,18 +21,10 @@ _SHORT = 0.005
 _COLOURS = {"ok": "good", "failed": "bad", "open": "warn"}
 
 
-def duration(seconds: float) -> str:
-    """`0.4 s`, `48 s`, `3 min 05 s`."""
-    if seconds < 10:
-        return f"{seconds:.1f} s"
-    whole = round(seconds)
-    return f"{whole} s" if whole < 60 else f"{whole // 60} min {whole % 60:02} s"
-
-
 def longest_text(spans: Sequence[Span], count: int = 3) -> str:
     """The longest spans in one line; empty without spans."""
     longest = sorted(spans, key=lambda span: -span.seconds)[:count]
-    return ", ".join(f"{_named(span)} {duration(span.seconds)}" for span in longest)
+    return ", ".join(f"{_named(span)} {duration_text(span.seconds)}" for span in longest)
 
 
 def _named(span: Span) -> str:
@@ -45,13 +38,13 @@ def timeline_text(spans: Sequence[Span], style: Style) -> str:
         return "The run changed nothing."
     whole = max(span.end for span in spans) or 1.0
     shown = [span for span in spans if span.seconds >= whole * _SHORT]
-    rows = [("HOST", "WORK", "START", "TIME", f"0{duration(whole):>{_BAR - 1}}")]
+    rows = [("HOST", "WORK", "START", "TIME", f"0{duration_text(whole):>{_BAR - 1}}")]
     rows += [
         (
             span.host,
             span.title if span.state == "ok" else f"{span.title} ({span.state})",
-            duration(span.start),
-            duration(span.seconds),
+            duration_text(span.start),
+            duration_text(span.seconds),
             getattr(style, _COLOURS[span.state])(_bar(span, whole)),
         )
         for span in shown
@@ -94,7 +87,7 @@ def timeline_page(run: PastRun, spans: Sequence[Span]) -> str:
     """The spans by host, in one HTML file without links to other files."""
     whole = max((span.end for span in spans), default=0.0) or 1.0
     title = f"Run {run.id}"
-    parts = [_PAGE.format(title=escape(title), outcome=escape(run.outcome.capitalize()), whole=duration(whole))]
+    parts = [_PAGE.format(title=escape(title), outcome=escape(run.outcome.capitalize()), whole=duration_text(whole))]
     for host, of_host in groupby(sorted(spans, key=lambda span: (span.host, span.start)), lambda span: span.host):
         parts.append(f"<h2>{escape(host)}</h2>")
         parts += [_row(span, whole) for span in of_host]
@@ -103,9 +96,9 @@ def timeline_page(run: PastRun, spans: Sequence[Span]) -> str:
 
 def _row(span: Span, whole: float) -> str:
     left, wide = span.start / whole * 100, span.seconds / whole * 100
-    when = f"from {duration(span.start)} to {duration(span.end)}"
+    when = f"from {duration_text(span.start)} to {duration_text(span.end)}"
     return (
         f'<div class="row" title="{when}"><span>{escape(span.title)}</span>'
-        f'<span class="time">{duration(span.seconds)}</span>'
+        f'<span class="time">{duration_text(span.seconds)}</span>'
         f'<span class="line"><i class="{span.state}" style="left:{left:.2f}%;width:{wide:.2f}%"></i></span></div>'
     )

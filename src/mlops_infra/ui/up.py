@@ -11,6 +11,7 @@ from mlops_infra.app.site.runs import run_at
 from mlops_infra.app.site.timeline import spans_of
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.up import Converged, UpResult
+from mlops_infra.common.durations import duration_text
 from mlops_infra.core import Outcome
 from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.errors import ExitCode, InfraError
@@ -21,7 +22,7 @@ from mlops_infra.ui.plan import overview_text, plan_text, problems_text, questio
 from mlops_infra.ui.report import PARTS, results_text, status_text
 from mlops_infra.ui.smoke import smoke_shape, smoke_text
 from mlops_infra.ui.terminal import View, as_text
-from mlops_infra.ui.timeline import duration, longest_text
+from mlops_infra.ui.timeline import longest_text
 
 __all__ = ["run_views", "up_shape", "up_views"]
 
@@ -55,7 +56,7 @@ class _UpView:
         out.text("\n" + status_text(replace(done.status, problems=rest), out.style, self.shows, self.roles))
         if run.changed:
             longest = longest_text(spans_of(run_at(run.directory)))
-            out.text(f"\nTook {duration(run.seconds)}. Longest: {longest} (`mlops-infra runs show`).")
+            out.text(f"\nTook {duration_text(run.seconds)}. Longest: {longest} (`mlops-infra runs show`).")
         if run.stopped:
             out.aside(f"stopped: {run.stopped}")
         if not ended_well:

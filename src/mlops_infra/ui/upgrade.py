@@ -12,6 +12,7 @@ from mlops_infra.app.up import Converged
 from mlops_infra.app.upgrade.apply import Upgraded
 from mlops_infra.app.upgrade.plan import UpgradePlan
 from mlops_infra.app.upgrade.state import UpgradeState
+from mlops_infra.common.durations import duration_text
 from mlops_infra.common.sizes import size_text
 from mlops_infra.core.foreign_work import foreign_work_shape
 from mlops_infra.engine.plan_json import plan_to_dict
@@ -25,7 +26,6 @@ from mlops_infra.ui.plan import hosts_text, overview_text, plan_text
 from mlops_infra.ui.report import results_text, unfinished_text
 from mlops_infra.ui.smoke import smoke_shape, smoke_text
 from mlops_infra.ui.terminal import View, as_note, as_text
-from mlops_infra.ui.timeline import duration
 
 __all__ = [
     "plan_shape",
@@ -98,7 +98,7 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
     elif plan.follow_up:
         lines += foreign_work_lines(plan.follow_up.plan.foreign_work, style)
     if plan.seconds_away:
-        times = ", ".join(f"{duration(seconds)} ({role})" for role, seconds in plan.seconds_away.items())
+        times = ", ".join(f"{duration_text(seconds)} ({role})" for role, seconds in plan.seconds_away.items())
         lines.append(f"In an earlier upgrade each node was out of service for about {times}.")
     return joined(lines)
 
@@ -191,7 +191,9 @@ def upgraded_shape(done: Upgraded) -> dict[str, Any]:
 
 
 def _upgraded_text(done: Upgraded, style: Style) -> str:
-    lines = [f"{style.good('upgraded')} to {version} in {duration(took)}" for version, took in done.finished.items()]
+    lines = [
+        f"{style.good('upgraded')} to {version} in {duration_text(took)}" for version, took in done.finished.items()
+    ]
     if done.stopped is not None:
         lines += [
             f"{style.bad('stopped')} on the way to {done.left[0]}; full log: {done.stopped.directory}",

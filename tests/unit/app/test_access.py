@@ -287,7 +287,12 @@ def test_without_a_ready_master_no_file_is_written(tmp_path: Path) -> None:
     assert not (tmp_path / ".mlops-infra/site/access").exists()
 
 
-@pytest.mark.parametrize("text", ["", "d", "30", "30w", "9m", "366d", "-1d", "1.5h"])
+@pytest.mark.parametrize("text", ["90m", "1h30m", "1.5h"])
+def test_expires_takes_the_spellings_of_every_duration(text: str) -> None:
+    assert parse_span(text).total_seconds() == 5400
+
+
+@pytest.mark.parametrize("text", ["", "d", "30", "60w", "9m", "366d", "-1d", "0.1h", "9" * 20 + "d"])
 def test_times_that_cannot_be_signed_are_refused(text: str) -> None:
     with pytest.raises(UsageError):
         parse_span(text)

@@ -90,7 +90,7 @@ def test_an_event_without_time_is_the_oldest() -> None:
 
 def test_the_text_has_age_count_and_objects() -> None:
     shown = events_text(fold([event(f"p{n}", 9, count=2) for n in range(5)]), NOW, Style())
-    assert "1 m ago  BackOff ×10" in shown
+    assert "60s ago  BackOff ×10" in shown
     assert "and 2 more" in shown
     assert events_text([], NOW, Style()) == "No events."
 
@@ -154,4 +154,4 @@ def test_a_watch_fails_if_its_first_query_fails() -> None:
 
 def test_a_watch_shows_the_time_and_not_the_age() -> None:
     assert "12:05:00  BackOff" in events_text(fold([event("a", 5)]), None, Style())
-    assert "5 m ago  BackOff" in events_text(fold([event("a", 5)]), NOW, Style())
+    assert "5m ago  BackOff" in events_text(fold([event("a", 5)]), NOW, Style())

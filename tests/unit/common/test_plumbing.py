@@ -24,8 +24,8 @@ def test_other_text_is_no_duration(text: str) -> None:
 
 
 def test_durations_are_printed_in_fitting_units() -> None:
-    spans = (48.9, 185, 7500, 3 * 86400)
-    assert [duration_text(span) for span in spans] == ["48 s", "3 min 5 s", "2 h 5 min", "3 days"]
+    spans = (48.4, 185, 7500, 3 * 86400)
+    assert [duration_text(span) for span in spans] == ["48 s", "3 min 05 s", "2 h 5 min", "3 days"]
     assert [age_text(span) for span in spans] == ["48 s", "3 min", "2 h", "3 d"]
     assert [age_text(span, compact=True) for span in (-1, 119, 5400)] == ["0s", "119s", "90m"]
 

@@ -81,7 +81,7 @@ def test_the_overview_fits_on_one_screen(sick: Platform, tmp_path: Path) -> None
         "default-pool 10.0.0.100-10.0.0.109 (1 of 10 used)",
         "shop/web  10.0.0.100  80",
         "in 300 days",
-        "5 hours ago: bundle.tar.age",
+        "5 h ago: bundle.tar.age",
         "healthy: no finding",
     ):
         assert text in shown, text

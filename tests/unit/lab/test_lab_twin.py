@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import asdict
 from typing import Any
 
 import pytest
@@ -92,7 +93,7 @@ def test_two_hosts_with_one_address_are_refused() -> None:
 
 def test_a_twin_can_be_converted_to_json_and_back() -> None:
     twin = make_twin(cluster())
-    assert Twin.from_data(json.loads(json.dumps(twin.as_data()))) == twin
+    assert Twin.from_data(json.loads(json.dumps(asdict(twin)))) == twin
 
 
 def test_an_unknown_host_is_refused_with_a_list() -> None:

@@ -8,8 +8,9 @@ from typing import Any
 
 from mlops_infra.app.site.runs import PastRun, read_run
 from mlops_infra.app.site.timeline import Span, spans_of
+from mlops_infra.common.durations import duration_text
 from mlops_infra.terminal.console import Style
-from mlops_infra.ui.timeline import duration, longest_text, timeline_page, timeline_text
+from mlops_infra.ui.timeline import longest_text, timeline_page, timeline_text
 
 
 def sent(at: float, host: str, batch: str, title: str) -> dict[str, Any]:
@@ -69,7 +70,7 @@ def test_the_text_has_a_bar_per_span_on_one_axis() -> None:
 def test_the_longest_spans_are_named() -> None:
     spans = spans_of(PastRun("r", Path("r"), RECORDS))
     assert longest_text(spans, 2) == "kubeadm init <of m1> 59 s, hosts, runtime on m1 20 s"
-    assert [duration(s) for s in (0.44, 9.96, 59.6, 185)] == ["0.4 s", "10.0 s", "1 min 00 s", "3 min 05 s"]
+    assert [duration_text(s) for s in (0.44, 9.96, 59.6, 185)] == ["0.4 s", "10.0 s", "1 min 00 s", "3 min 05 s"]
 
 
 def test_the_page_stands_alone_and_escapes_titles() -> None:

@@ -18,6 +18,7 @@ from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.grant_record import Grant
+from mlops_infra.common.durations import parse_duration
 from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
@@ -109,17 +110,16 @@ def select_grants(register: Register, wanted: Sequence[str], *, expired: bool = 
 
 
 def parse_span(text: str) -> timedelta:
-    """Reads `90m`, `12h` or `30d`. Raises UsageError, also for a time that the cluster does not sign."""
-    number, unit = text[:-1], text[-1:]
-    if not number.isdecimal() or unit not in "mhd":
-        raise UsageError(f"--expires {text}: not a duration", remedy="Use m, h or d, like 90m, 12h or 30d.")
-    span = timedelta(**{{"m": "minutes", "h": "hours", "d": "days"}[unit]: int(number)})
-    if not SHORTEST <= span <= LONGEST:
+    """Reads a duration such as `1h30m` or `30d`. Raises UsageError, also for a time that the cluster does not sign."""
+    seconds = parse_duration(text)
+    if seconds is None:
+        raise UsageError(f"--expires {text}: not a duration", remedy="Write it as 90m, 1h30m, 12h or 30d.")
+    if not SHORTEST.total_seconds() <= seconds <= LONGEST.total_seconds():
         raise UsageError(
             f"--expires {text}: not between 10m and 365d",
             remedy="Use a time in this range: the cluster signs no other certificates.",
         )
-    return span
+    return timedelta(seconds=seconds)
 
 
 def valid_name(name: str) -> str:

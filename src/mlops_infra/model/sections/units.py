@@ -3,30 +3,26 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from decimal import Decimal
 from typing import Annotated
 
 from pydantic import AfterValidator
 
-from mlops_infra.kube.objects import parse_quantity
+from mlops_infra.common.durations import UNITS, looks_like_months, parse_exact_duration
+from mlops_infra.common.sizes import parse_quantity
 from mlops_infra.model.sections.values import example
 
 __all__ = ["Days", "Delay", "Duration", "Size", "Span", "milliseconds_of", "quantity_of", "seconds_of", "size_of"]
 
-_SECONDS = {"y": 31536000, "w": 604800, "d": 86400, "h": 3600, "min": 60, "m": 60, "s": 1}
-_MICROSECONDS = {**{unit: n * 10**6 for unit, n in _SECONDS.items()}, "ms": 1000, "us": 1}
-_PART = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?) ?([a-z]{1,3}) ?")
-
 
 def seconds_of(text: str) -> int:
     """A time such as 30s, 15d or 1h30m in seconds."""
-    return int(_total(text, _SECONDS) or 0)
+    return int(parse_exact_duration(text) or 0)
 
 
 def milliseconds_of(text: str) -> Decimal:
     """A `Duration`. Without a unit HAProxy reads milliseconds."""
-    return Decimal(text) if text.isdecimal() else (_total(text, _MICROSECONDS) or Decimal(0)) / 1000
+    return Decimal(text) if text.isdecimal() else (parse_exact_duration(text) or Decimal(0)) / UNITS["ms"]
 
 
 def quantity_of(text: str) -> Decimal | None:
@@ -41,26 +37,19 @@ def size_of(text: str) -> int:
     return int(quantity_of(text) or 0)
 
 
-def _total(text: str, units: Mapping[str, int]) -> Decimal | None:
-    parts = _PART.findall(text)
-    if not parts or _PART.sub("", text) or any(unit not in units for _, unit in parts):
-        return None
-    return sum((Decimal(number) * units[unit] for number, unit in parts), Decimal(0))
-
-
-def _time(plain: str, units: Mapping[str, int], written: str, wanted: str) -> AfterValidator:
+def _time(plain: str, written: str, wanted: str) -> AfterValidator:
     """A time that matches `plain` stays as it is. Any other, such as 1h30m or 1.5h, is converted to the largest of the
     units `written` that gives a whole number."""
 
     def validate(value: str) -> str:
         if re.fullmatch(plain, value):
             return value
-        if re.search(r"y ?[0-9]{1,2} ?m$", value):
+        if looks_like_months(value):
             raise ValueError(f"in `{value}` the `m` means minutes, not months: write days")
-        total = _total(value, units)
-        for unit in written.split() if total else ():
-            if total and total % units[unit] == 0:
-                return f"{int(total // units[unit])}{unit}"
+        total = parse_exact_duration(value)
+        for unit in written.split():
+            if total and total % UNITS[unit] == 0:
+                return f"{int(total // UNITS[unit])}{unit}"
         raise ValueError(f"`{value}` is not {wanted}")
 
     return AfterValidator(validate)
@@ -81,22 +70,20 @@ def _size(value: str) -> str:
     return value if size % 1 == 0 else f"{int(size) // 2**20}Mi"
 
 
-Span = Annotated[
-    str, _time(r"[1-9][0-9]{0,19}[smhdwy]", _SECONDS, "d h m s", "a time such as 30s, 1h30m or 15d"), example("15d")
-]
+Span = Annotated[str, _time(r"[1-9][0-9]{0,19}[smhdwy]", "d h m s", "a time such as 30s, 1h30m or 15d"), example("15d")]
 Days = Annotated[
     str,
-    _time(r"[1-9][0-9]{0,19}[dwy]", _SECONDS, "d", "a number of days, weeks or years such as 7d or 4w"),
+    _time(r"[1-9][0-9]{0,19}[dwy]", "d", "a number of days, weeks or years such as 7d or 4w"),
     example("7d"),
 ]
 Duration = Annotated[
     str,
-    _time(r"[0-9]+(us|ms|s|m|h|d)?", _MICROSECONDS, "d h m s ms", "a time such as 500ms, 30s or 1h30m"),
+    _time(r"[0-9]+(us|ms|s|m|h|d)?", "d h m s ms", "a time such as 500ms, 30s or 1h30m"),
     example("500ms"),
 ]
 """For HAProxy."""
 Delay = Annotated[
-    str, _time(r"[0-9]+(s|min|m|h)?", _SECONDS, "h min s", "a time such as 90s, 15min or 1h30min"), example("15min")
+    str, _time(r"[0-9]+(s|min|m|h)?", "h min s", "a time such as 90s, 15min or 1h30min"), example("15min")
 ]
 """For systemd."""
 Size = Annotated[str, AfterValidator(_size), example("10Gi")]
