@@ -62,7 +62,7 @@ env:  ## Install the program, and print the line that puts it on PATH: eval "$(m
 	@echo 'export PATH="$(BIN):$$PATH"'
 
 test: lint site  ## Style, types, the site, and the tests that need neither root nor apt: about five minutes.
-	$(PARALLEL) -q $(NO_SKIPS) -m "not long and not tools" $(UNIT)
+	$(PARALLEL) -q --slowest-files=10 $(NO_SKIPS) -m "not long and not tools" $(UNIT)
 	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need root, packages or downloads.'
 	@echo '`make test-lab` runs those that are not marked `long`, and `make test-full` all.'
 

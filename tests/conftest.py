@@ -9,6 +9,7 @@ from hypothesis import settings
 
 from record.changed import Changed
 from record.recorder import Recorder
+from record.slowest_files import SlowestFiles
 
 # Times are measured in bench/, never asserted: a busy machine is no failure.
 settings.register_profile("unhurried", deadline=None)
@@ -23,6 +24,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--list-changed", action="store_true", help="list the files of --changed, and run nothing")
     parser.addoption("--since", metavar="COMMIT", help="with --changed: only the tests of what has changed since then")
     parser.addoption("--minutes", type=float, help="with --changed: leave out the files that would take longer")
+    parser.addoption("--slowest-files", type=int, metavar="N", help="list the N test files that took longest")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -30,6 +32,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(recorder)
     if config.getoption("--changed") or config.getoption("--list-changed"):
         config.pluginmanager.register(Changed(config, recorder))
+    if count := config.getoption("--slowest-files"):
+        config.pluginmanager.register(SlowestFiles(count))
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
