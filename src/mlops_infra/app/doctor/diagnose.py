@@ -11,7 +11,8 @@ from typing import Any
 
 from mlops_infra.app.backup.store import bundles, directory_of
 from mlops_infra.app.doctor.history import Comparison, compare, load, save
-from mlops_infra.app.platform import Platform, ProbesByHost, Survey
+from mlops_infra.app.platform import Platform, ProbesByHost
+from mlops_infra.app.platform.surveying import Survey
 from mlops_infra.app.site.backup_keys import key_state
 from mlops_infra.core import API, Phase, Plan, Probe
 from mlops_infra.doctor.catalogue import CHECKS

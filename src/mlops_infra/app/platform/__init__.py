@@ -6,18 +6,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any
 
 from mlops_infra.app.guards.capability import GuardsPlans
-from mlops_infra.app.guards.unread import probes_needed_for, unread_findings
 from mlops_infra.app.inputs.phase_inputs import phase_context, values_copy
-from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse, refuse_late
-from mlops_infra.app.running import as_running
-from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
+from mlops_infra.app.platform import planning
+from mlops_infra.app.platform.surveying import Survey, survey_platform
+from mlops_infra.app.preflight_report import exit_code_of_plan, refuse
+from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
-from mlops_infra.app.site.guards import format_findings, unknown_secrets
+from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.notes import notes_of
 from mlops_infra.app.site.record import FORMAT_FILE, Record, record_of
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
@@ -27,18 +26,12 @@ from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import Status, status_of, status_probes
 from mlops_infra.app.user_files.before_apply import (
-    file_findings,
-    judge_files,
-    refused_file_findings,
     without_broken_addons,
 )
 from mlops_infra.core import API, Emit, Event, Facts, Phase, Plan, Probe, Secret, Step
 from mlops_infra.engine.connect import Master
-from mlops_infra.engine.errors import SelectionRefused
-from mlops_infra.engine.late_guard import ApiGuard
 from mlops_infra.engine.lock import RunLock
 from mlops_infra.engine.observation import Observation, all_steps
-from mlops_infra.engine.planner import plan_steps
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import InfraError
@@ -47,13 +40,9 @@ from mlops_infra.model.omitted import Values
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe
-from mlops_infra.phases.host.distribution_containerd import DISTRIBUTION_CONTAINERD
-from mlops_infra.phases.kubeadm.first_master import choose_seed
-from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
 from mlops_infra.phases.lifecycle.upgrade import without_runtime
 from mlops_infra.phases.preflight.checks import PreflightFinding
 from mlops_infra.phases.programs import install_phases
-from mlops_infra.phases.running_versions import unasked_runtimes
 from mlops_infra.transport.ssh import SshTransport
 
 __all__ = [
@@ -61,7 +50,6 @@ __all__ = [
     "ProbesByHost",
     "Proposal",
     "Request",
-    "Survey",
     "check_names",
     "exit_code_of_plan",
     "merged",
@@ -90,16 +78,6 @@ class Proposal:
     """The version that replaces the default, which is not packaged."""
     record: Record | None = None
     """Of the masters; None where the plan of `up` is empty and they were not asked."""
-
-
-@dataclass(frozen=True, slots=True)
-class Survey:
-    """One observation, and the plan that follows from it."""
-
-    observation: Observation
-    plan: Plan
-    phases: tuple[Phase, ...]
-    platform: Platform
 
 
 @dataclass(slots=True)
@@ -193,7 +171,7 @@ class Platform:
 
     def record(self) -> Record:
         """What the masters recorded, as last observed. Asks them if no observation had them all."""
-        return self.truth.record or self._learn(Observation({}))
+        return self.truth.record or self.learn_record(Observation({}))
 
     def refuse_later_format(self) -> None:
         """Raises InfraError if a later release has changed the platform. `refuse_stale_file` does so too."""
@@ -215,13 +193,13 @@ class Platform:
             if self.truth.record is not None or not masters <= probes.keys():
                 return engine.observe(probes)
             seen = engine.observe(merged(probes, dict.fromkeys(masters, RECORD_PROBES)))
-        self._learn(seen)
+        self.learn_record(seen)
         return seen
 
     def observe(self, more: ProbesByHost | None = None) -> Observation:
         """Queries what the status needs, and `more`; on the hosts of `--limit` where there is one."""
         everyone = tuple(Step("look", h.name) for h in self.cluster.all_hosts)
-        engine = self._engine((Phase("look", "Look", everyone),))
+        engine = self.engine_for((Phase("look", "Look", everyone),))
         return engine.observe(merged(status_probes(self.cluster), more or {}))
 
     def status(self, observation: Observation) -> Status:
@@ -229,108 +207,31 @@ class Platform:
 
     def plan(self) -> Proposal:
         """What `up` would change. Writes nothing. Raises ConfigProblems for what must not be applied."""
-        doubts = judge_files(self.context, self.request, self.record)
-        if self.request.phases is None:
-            self._preconnect()
-        of_guards = preflight_probes(self.cluster)
-        queries = merged(status_probes(self.cluster), of_guards)
-        had = self._planned_for()
-        phases, engine, plan, seen = self._first_plan(queries)
-        if had != self._planned_for():
-            # The queries and the doubts were for another platform.
-            engine.close()
-            return self.plan()
-        seed = choose_seed(self.cluster, seen.facts)
-        first_answers = seen.api
-        context, kept, away = as_running(self.context, seen, self.request.upgrade, self._other_runtimes(seen))
-        if self.cluster.addons and seen.api_host and not plan.is_empty:
-            from mlops_infra.app.masters import at_api
-            from mlops_infra.app.user_addons.on_master import rendered_on_master  # slow to import
-
-            run = partial(at_api, context, self.transport, failure=InfraError("Helm does not run"))
-            context = replace(context, rendered=tuple(rendered_on_master(phases, plan, run)))
-        running, containerd = self.with_context(context), ""
-        restarts = plan if self.request.phases is None and restarting_masters(self.cluster, plan) else None
-        # The cluster lives on another master than the file's first: steps that join through it look different. Or it is
-        # still to be made, and the load balancers have to be observed too. Or API servers leave HAProxy for a restart.
-        differs = (
-            seed != self.cluster.hosts.masters[0].name or scope(phases, self.request, seen) != engine.settings.selection
-        )
-        if differs or restarts or context != self.context:
-            engine.close()
-            phases, engine = running._phases(seed, seen, restarts)
-            plan, seen = _planned(engine, queries)
-        doubts += refused_file_findings(running.context, self.request, seen.api)
-        downloads: tuple[PreflightFinding, ...] = ()
-        while not plan.is_empty:
-            from mlops_infra.app.downloads.check import check_plan  # a run without changes does not pay for the import
-            from mlops_infra.app.downloads.containerd import as_pinned, replaced_containerd
-
-            is_fixed = bool(containerd or self.request.upgrade)
-            downloads, other = check_plan(running.context, self.transport, phases, plan, seen, is_fixed=is_fixed)
-            if not other:
-                break
-            engine.close()
-            kept += (replaced_containerd(running.cluster.versions.containerd, other),)
-            running, containerd = self.with_context(as_pinned(running.context, other)), other
-            phases, engine = running._phases(seed, seen, restarts)
-            plan, seen = _planned(engine, queries)
-        found = (*self.truth.findings(running.context, self.request, seen), *kept, *doubts, *downloads)
-        found += tuple(unread_findings(self.cluster, of_guards, seen, first_answers))
-        plan, findings = judged(
-            plan,
-            context=running.context,
-            request=running.request,
-            phases=phases,
-            selection=engine.settings.selection,
-            seen=seen,
-            earlier_findings=found,
-            notes=away,
-        )
-        late = partial(
-            refuse_late, declared=self.context, assumed=context, request=self.request, phases=phases, seen=seen
-        )
-        engine.guard_api(ApiGuard(of_guards[API], partial(probes_needed_for, self.cluster), late), first_answers)
-        proposal = running._proposal(plan, findings, phases, seen, engine)
-        return replace(proposal, containerd=containerd, record=self.truth.record)
+        declared = planning.observe_declared(self)
+        running = planning.read_running(self, declared.draft.observation)
+        running = planning.render_user_addons(running, declared.draft)
+        running = planning.find_api_restarts(running, declared.draft)
+        draft = planning.fit_draft(declared, running)
+        file_findings = planning.check_user_files(declared, draft)
+        checked = planning.check_downloads(draft, running, declared.queries)
+        plan, findings = planning.judge_draft(declared, running, checked, file_findings)
+        planning.guard_api_writes(declared, running, checked.draft)
+        proposal = _propose(checked.draft, plan, findings)
+        return replace(proposal, containerd=checked.containerd, record=self.truth.record)
 
     def plan_only(self, phases: Iterable[Phase], findings: tuple[PreflightFinding, ...] = ()) -> Proposal:
         """What these phases alone would change, on whatever hosts they name. `findings`: preflight's, made before."""
         made = tuple(phases)
-        engine = self._engine(made, Selection())
-        steps = all_steps(made)
-        plan, seen = _planned(
-            engine, {step.host: frozenset({foreign_work_probe()}) for step in steps if step.host != API}
-        )
-        return self._proposal(plan, findings, made, seen, engine)
+        queries = {step.host: frozenset({foreign_work_probe()}) for step in all_steps(made) if step.host != API}
+        draft = planning.draft_plan(self, made, self.engine_for(made, Selection()), queries)
+        return _propose(draft, draft.plan, findings)
 
     def survey(self, more: ProbesByHost | None = None) -> Survey:
         """One observation with the queries of all phases, of the status and `more`, and the plan that follows from it.
 
         For those who judge by the same answers: one channel a host. Raises InfraError where the phases cannot be made.
         """
-        file_findings(self.context)  # without a broken file the plan would show its rules as removed
-        self._preconnect()
-        queries = merged(merged(status_probes(self.cluster), preflight_probes(self.cluster)), more or {})
-        had = self._planned_for()
-        assumed, (phases, engine) = self.generated, self._phases(None)
-        seen, asked = engine.observe(queries), _asked_at_api(phases).union(queries.get(API, ()))
-        if refusal := unknown_secrets(self._learn(seen), self.generated, seen):
-            raise InfraError(refusal.brief, cause=refusal.cause, remedy=refusal.remedy)
-        if had != self._planned_for():
-            engine.close()
-            return self.survey(more)
-        seed = choose_seed(self.cluster, seen.facts)
-        running = self.with_context(as_running(self.context, seen, self.request.upgrade, self._other_runtimes(seen))[0])
-        if running.context != self.context or assumed != self.generated or seed != self.cluster.hosts.masters[0].name:
-            phases = running._install_phases(seed)
-        if not _asked_at_api(phases) <= asked:
-            engine.close()
-            phases, engine = running._phases(seed)
-            seen = engine.observe(queries)
-        taken = engine.settings.selection.takes
-        chosen = frozenset(s.id for p in phases for s in p.steps if taken(s.id))
-        return Survey(seen, plan_steps(phases, seen, cluster=self.cluster.name, chosen=chosen), phases, running)
+        return survey_platform(self, more or {})
 
     def engine_over(self, hosts: Iterable[str]) -> Engine:
         """An engine that only observes, on these hosts; close it after use."""
@@ -351,58 +252,30 @@ class Platform:
             engine.close()
         self.transport.close()
 
-    # ------------------------------------------------------------------------------------------------------------
-
-    def _preconnect(self) -> None:
+    def preconnect(self) -> None:
         """SSH connections are opened while the phases are made."""
         limit = self.request.limit
         reached = targets(self.cluster, self.context.site.config.parent)
         self.transport.preconnect(target for name, target in reached.items() if not limit or name in limit)
 
-    def _planned_for(self) -> tuple[Cluster, Values]:
+    def planned_values(self) -> tuple[Cluster, Values]:
         """What the masters' record can change in the phases, besides the secrets."""
         return self.cluster, values_copy(self.context)
 
-    def _first_plan(self, queries: ProbesByHost) -> tuple[tuple[Phase, ...], Engine, Plan, Observation]:
-        """Plans with this workstation's copies of the secrets, and again if the masters have others."""
-        had = self._planned_for()
-        assumed, (phases, engine) = self.generated, self._phases(None)
-        try:
-            plan, seen = _planned(engine, queries)
-        except SelectionRefused:
-            self._learn(engine.observation or Observation({}))
-            if assumed == self.generated and had == self._planned_for():
-                raise
-        else:
-            # Where nothing is to be written, masters outside of the selection are not asked.
-            if not plan.is_empty or not self._unasked(seen):
-                self._learn(seen)
-            if assumed == self.generated:
-                return phases, engine, plan, seen
-        engine.close()
-        phases, engine = self._phases(None)
-        return phases, engine, *_planned(engine, queries)
-
-    def _other_runtimes(self, seen: Observation) -> Mapping[str, Facts]:
-        """The packages of containerd on nodes outside of `--limit`, where the cluster's version depends on them."""
-        ours = {host.name for host in self.cluster.nodes} - {problem.host for problem in seen.problems}
-        unasked = unasked_runtimes(seen.api, seen.facts, self.cluster.versions.containerd)
-        names = [name for name in unasked if name in ours]
-        if not names:
+    def ask_outside_selection(self, hosts: Sequence[str], probes: frozenset[Probe[Any]]) -> Mapping[str, Facts]:
+        """Queries these hosts, even if the request leaves them out."""
+        if not hosts:
             return {}
-        with self.with_context(self.context, limit=(), phases=None).engine_over(names) as engine:
-            return engine.observe(dict.fromkeys(names, frozenset(DISTRIBUTION_CONTAINERD))).facts
+        with self.with_context(self.context, limit=(), phases=None).engine_over(hosts) as engine:
+            return engine.observe(dict.fromkeys(hosts, probes)).facts
 
-    def _unasked(self, seen: Observation) -> list[str]:
+    def unasked_masters(self, seen: Observation) -> list[str]:
         asked = {*seen.facts, *(problem.host for problem in seen.problems)}
         return [master.name for master in self.cluster.hosts.masters if master.name not in asked]
 
-    def _learn(self, seen: Observation) -> Record:
+    def learn_record(self, seen: Observation) -> Record:
         """Takes the record from an observation, and from the masters that it left out."""
-        facts = dict(seen.facts)
-        if unasked := self._unasked(seen):
-            with self.with_context(self.context, limit=(), phases=None).engine_over(unasked) as engine:
-                facts |= engine.observe(dict.fromkeys(unasked, RECORD_PROBES)).facts
+        facts = {**seen.facts, **self.ask_outside_selection(self.unasked_masters(seen), RECORD_PROBES)}
         record = self.truth.record = record_of(self.cluster, facts)
         if self.request.running is None and (values := recorded_values(self.context, record)) is not None:
             self._context = self.context.with_running(values)
@@ -410,27 +283,13 @@ class Platform:
                 note_values(self.context.site, values)
         return record
 
-    def _install_phases(self, seed: str | None) -> tuple[Phase, ...]:
+    def phases_of_up(self, seed: str | None = None) -> tuple[Phase, ...]:
         inputs = phase_context(self.context, seed, self.generated, with_addons=self.request.has_addons)
         phases = without_runtime(install_phases(self.cluster, inputs), self.context.held)
         return without_broken_addons(phases, self.context) if self.request.restores else phases
 
-    def _phases(
-        self, seed: str | None, before: Observation | None = None, restarts: Plan | None = None
-    ) -> tuple[tuple[Phase, ...], Engine]:
-        """`restarts`: a plan that restarts API servers."""
-        phases = self._install_phases(seed)
-        if restarts is not None and before is not None:
-            phases = with_detours(phases, self.cluster, restarts, before.facts)
-        selection = scope(phases, self.request, before)
-        if before is not None:
-            selection = without_hosts(
-                self.context.maintenance - before.facts.keys() - {*self.request.limit}, phases, selection
-            )
-        return phases, self._engine(phases, selection)
-
-    def _engine(self, phases: tuple[Phase, ...], selection: Selection | None = None) -> Engine:
-        """Closed with the platform."""
+    def engine_for(self, phases: tuple[Phase, ...], selection: Selection | None = None) -> Engine:
+        """Returns an engine for these phases, which is closed with the platform."""
         engine = self._new_engine(phases, selection)
         self._shared.engines.append(engine)
         return engine
@@ -449,19 +308,6 @@ class Platform:
     def _emit(self, event: Event) -> None:
         if self._shared.listener is not None:
             self._shared.listener(event)
-
-    def _proposal(
-        self,
-        plan: Plan,
-        findings: tuple[PreflightFinding, ...],
-        phases: Iterable[Phase],
-        observation: Observation,
-        engine: Engine,
-    ) -> Proposal:
-        selection = engine.settings.selection
-        hosts = sum(1 for h in self.cluster.all_hosts if selection.hosts is None or h.name in selection.hosts)
-        plan = replace(plan, foreign_work=foreign_work_in(observation.facts))
-        return Proposal(plan, findings, selected_phases(phases, selection), observation, hosts, engine, self)
 
     def _warnings(self) -> tuple[str, ...]:
         """What is true whatever the hosts answer: versions past their end, and what is pending."""
@@ -494,12 +340,10 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
         platform.close()
 
 
-def _planned(engine: Engine, queries: ProbesByHost) -> tuple[Plan, Observation]:
-    plan = engine.plan(more=queries)
-    return plan, engine.observation or Observation({})
-
-
-def _asked_at_api(phases: Iterable[Phase]) -> frozenset[Probe[Any]]:
-    """The probes of the resources at the API. What runs can change the names of their objects."""
-    steps = (step for phase in phases for step in phase.steps if step.host == API)
-    return frozenset(probe for step in steps for resource in step.resources for probe in resource.probes())
+def _propose(draft: planning.Draft, plan: Plan, findings: tuple[PreflightFinding, ...]) -> Proposal:
+    platform = draft.platform
+    selection = draft.engine.settings.selection
+    hosts = sum(1 for host in platform.cluster.all_hosts if selection.hosts is None or host.name in selection.hosts)
+    plan = replace(plan, foreign_work=foreign_work_in(draft.observation.facts))
+    phases = selected_phases(draft.phases, selection)
+    return Proposal(plan, findings, phases, draft.observation, hosts, draft.engine, platform)
