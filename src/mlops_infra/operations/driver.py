@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
+from mlops_infra.common.text import some_of
 from mlops_infra.core import Change, Command, Facts, Kind, Probe, Shell
 from mlops_infra.operations.apt_updates import Update, updates_in
 from mlops_infra.render import render
@@ -238,5 +239,4 @@ def _upstream(version: str) -> str:
 
 
 def _listed(updates: Iterable[Update]) -> str:
-    names = [f"{one.package} {one.version}" for one in updates]
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+    return some_of((f"{one.package} {one.version}" for one in updates), 3)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-import re
 from shlex import quote
 from urllib.parse import quote as url_quote
 
+from mlops_infra.common.durations import parse_duration
 from mlops_infra.core import FailurePolicy, Handler, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.backup import CopyDestination, S3Destination, SshDestination
@@ -46,7 +46,6 @@ DUMP_RECIPIENTS = "/etc/mlops-infra/ml-dumps/recipients"
 DUMP_SCRIPT = "/usr/local/lib/mlops-infra/mlops-infra-ml-dump"
 _SERVICE = f"/etc/systemd/system/{UNIT}.service"
 _TIMER = f"/etc/systemd/system/{UNIT}.timer"
-_SECONDS = {"s": 1, "min": 60, "m": 60, "h": 3600, "": 1}
 _SLACK = 120
 """Seconds that a master's clock, and its view of the other masters' backups, may be late."""
 _WITHOUT_ETCDUTL = ("1.34.0", "1.34.1", "1.34.2")
@@ -207,5 +206,5 @@ def _gone() -> tuple[Resource, ...]:
 
 def window_of(delay: str) -> int:
     """Seconds in which the timers of two masters can start for the same backup."""
-    number, unit = re.fullmatch(r"([0-9]+)(.*)", delay).groups()  # type: ignore[union-attr]
-    return int(number) * _SECONDS[unit] + _SLACK
+    seconds = int(delay) if delay.isdigit() else parse_duration(delay)
+    return (seconds or 0) + _SLACK

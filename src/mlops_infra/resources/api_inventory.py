@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from mlops_infra.common.text import some_of
 from mlops_infra.core import Absent, ApiObject, Facts, Probe, Shell, scaled
 from mlops_infra.resources.api_apply import FIELD_MANAGER, KUBECTL, OWN_SERVER, apply_actions
 from mlops_infra.resources.api_ownership import (
@@ -188,7 +189,7 @@ def adopt(objects: tuple[Owned, ...], kubeconfig: str) -> Shell:
 
 def some(names: Sequence[str]) -> str:
     """The first three, and how many more there are."""
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+    return some_of(names, 3)
 
 
 def _prelude(kubeconfig: str) -> str:

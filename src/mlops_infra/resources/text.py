@@ -7,6 +7,8 @@ import hashlib
 import shlex
 from collections.abc import Iterable
 
+from mlops_infra.common.text import first_lines
+
 __all__ = ["digest", "quote", "shown_lines", "transition", "unified"]
 
 _DIFF_LINES = 400
@@ -42,7 +44,5 @@ def unified(old: Iterable[str], new: Iterable[str], path: str) -> str:
         lines.append(line.rstrip("\n"))
         if not line.endswith("\n"):
             lines.append("\\ No newline at end of file")
-    if len(lines) > _DIFF_LINES:
-        rest = len(lines) - _DIFF_LINES
-        lines = [*lines[:_DIFF_LINES], f"… {rest} more lines"]
+    lines = first_lines(lines, _DIFF_LINES, "… {} more lines")
     return "\n".join(lines)

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from mlops_infra.addons.ml.object_store import store_of_claim
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
@@ -41,12 +42,12 @@ def space_of(store: str, text: str) -> list[Space]:
 
 def check_room(size: int, ml: Ml, rooms: Iterable[int]) -> None:
     """Raises InfraError unless objects of this size fit into `ml.volume`, and into the room on each disk."""
-    brief = f"The objects take up to {size / 2**30:.1f} GiB"
+    brief = f"The objects take up to {size_text(size)}"
     if size > quantity(ml.volume):
         raise InfraError(f"{brief}, more than `ml.volume`, which Garage enforces", remedy="Raise it in cluster.yaml.")
     if size > (least := max(min(rooms, default=size), 0)):
         raise InfraError(
-            f"{brief}, and a node has room for only {least / 2**30:.1f} GiB",
+            f"{brief}, and a node has room for only {size_text(least)}",
             cause="Garage leaves the reserve of each disk free",
             remedy="Free some space: mlops-infra ml status shows the disks.",
         )

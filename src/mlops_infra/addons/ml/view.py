@@ -12,6 +12,7 @@ from mlops_infra.addons.ml.needs import remedy_for
 from mlops_infra.addons.ml.restore import MlRestore
 from mlops_infra.addons.ml.status import FullDisk, MlState, Service
 from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import count_of
 from mlops_infra.kube.queue import QueuedJob, amount_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
 from mlops_infra.terminal.console import Style, table
@@ -187,7 +188,7 @@ def _state(service: Service) -> str:
 
 def _asks(job: QueuedJob) -> str:
     amounts = (f"{amount_text(name, amount)} {name}" for name, amount in job.requests.items())
-    return ", ".join((f"{job.pods} pod{'s' * (job.pods != 1)}", *amounts))
+    return ", ".join((count_of(job.pods, "pod"), *amounts))
 
 
 def team_data_text(planned: TeamData, style: Style) -> str:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.addons.monitoring.login import asking_prelude
+from mlops_infra.common.text import some_of
 from mlops_infra.core import Change, Command, Facts, Kind, Probe, Shell
 from mlops_infra.render import render
 
@@ -42,10 +43,7 @@ class LoadedRules:
         if not (missing := [f"{name} ({file})" for file, name in wanted if (file, name) not in listed]):
             return None
         wait = Shell("wait for your rule groups", _script(len(wanted)), 120)
-        more = f" and {len(missing) - 3} more" if len(missing) > 3 else ""
-        return Change(
-            self.id, self.title, Kind.RUN, f"not listed: {', '.join(missing[:3])}{more}", (wait,), is_wait=True
-        )
+        return Change(self.id, self.title, Kind.RUN, f"not listed: {some_of(missing, 3)}", (wait,), is_wait=True)
 
     @property
     def _probe(self) -> Command:

@@ -9,7 +9,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall_rules import host_addresses
 from mlops_infra.phases.passes.waits import READY
-from mlops_infra.phases.preflight.ports import is_ipv4, ports_without_login
+from mlops_infra.phases.preflight.ports import PROXY_HEALTH_PORT, is_ipv4, ports_without_login
 from mlops_infra.render import render
 from mlops_infra.resources import File, GuardedCommand, UnitState, daemon_reload
 
@@ -65,6 +65,7 @@ def gate_rules(cluster: Cluster) -> str:
         has_gate=network.is_ours,
         pods=network.pod_cidr,
         dns=str(dns),
+        proxy_health_port=PROXY_HEALTH_PORT,
         hosts=list(filter(is_ipv4, host_addresses(cluster))),
         metrics_ports=ports_without_login(cluster) if cluster.security.has_firewall else (),
     )

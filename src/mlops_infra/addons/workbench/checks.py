@@ -8,8 +8,9 @@ from mlops_infra.addons.workbench.addon import ADDON
 from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.programs_check import programs
-from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report, gib
+from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report
 from mlops_infra.addons.workbench.store_checks import collection, needed_files
+from mlops_infra.common.sizes import size_text
 from mlops_infra.common.text import some_of
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, kubectl
@@ -77,14 +78,15 @@ def _caches(view: View, host: str) -> Verdict:
 
 def _held(view: View, host: str, disk: CacheDisk) -> Finding:
     largest = disk.caches[0]
-    lack = f"is {gib(disk.missing)} below its reserve" if disk.missing else "runs out of inodes"
+    lack = f"is {size_text(disk.missing)} below its reserve" if disk.missing else "runs out of inodes"
     evidence = [disk.summary]
     for cache in disk.caches:
         evidence += (f"{cache.namespace}: {entry}" for entry in cache.spared)
         if cache.unsaved:
-            evidence.append(f"{cache.namespace}: {gib(cache.unsaved)} of results wait to be saved")
+            evidence.append(f"{cache.namespace}: {size_text(cache.unsaved)} of results wait to be saved")
     return Finding(
-        f"the disk {lack}, and {largest.namespace} holds {gib(largest.whole_size)} of cache that cannot be deleted",
+        f"the disk {lack}, and {largest.namespace} holds {size_text(largest.whole_size)} of cache "
+        "that cannot be deleted",
         "\n".join(evidence),
         "its runs or served models use these files. The object store may refuse uploads until one of them has ended: "
         "`mlops stop` ends it",

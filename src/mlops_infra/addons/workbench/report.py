@@ -6,19 +6,16 @@ import json
 from dataclasses import dataclass
 
 from mlops_infra.addons.workbench.host import REPORTS
+from mlops_infra.common.sizes import size_text
 from mlops_infra.core import ReadText
 from mlops_infra.phases.addon.team_volumes import CACHE
 from mlops_infra.pod.contract.reserves import LARGEST
 
-__all__ = ["REPORT", "Cache", "CacheDisk", "Report", "gib"]
+__all__ = ["REPORT", "Cache", "CacheDisk", "Report"]
 
 REPORT = ReadText(f"{REPORTS}/caches.json")
 _NOTABLE, _ROOMY = 0.02, 0.35
 """The part of a disk from which its caches are worth naming, and the free part from which nobody asks about it."""
-
-
-def gib(size: int) -> str:
-    return f"{size / 2**30:.1f} GiB"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +61,10 @@ class CacheDisk:
 
     @property
     def summary(self) -> str:
-        parts = ", ".join(f"{cache.namespace} {gib(cache.whole_size)}" for cache in self.caches if cache.whole_size)
-        return f"the caches of mlops take {gib(self.size)} in {CACHE} ({parts})"
+        parts = ", ".join(
+            f"{cache.namespace} {size_text(cache.whole_size)}" for cache in self.caches if cache.whole_size
+        )
+        return f"the caches of mlops take {size_text(self.size)} in {CACHE} ({parts})"
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,12 +5,11 @@ from __future__ import annotations
 import base64
 import binascii
 import hashlib
-import os
 import re
-import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.core import Facts, ReadText, Sha256, https_url
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
@@ -100,21 +99,8 @@ def ca_digest(text: str) -> str:
 def store(text: str, path: Path) -> None:
     """Writes the file atomically with mode 0600. Raises InfraError if it cannot be written."""
     try:
-        _write(text, path)
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_atomically(path, text.encode(), 0o600, durable=True)
     except OSError as error:
         remedy = "Choose a directory that you can write to, with free space."
         raise InfraError(f"{path} cannot be written: {error.strerror}", remedy=remedy) from error
-
-
-def _write(text: str, path: Path) -> None:
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    handle, staged = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # mkstemp creates it with mode 0600
-    try:
-        with os.fdopen(handle, "w", encoding="utf-8") as out:
-            out.write(text)
-            out.flush()
-            os.fsync(out.fileno())
-        Path(staged).replace(path)
-    except BaseException:
-        Path(staged).unlink(missing_ok=True)
-        raise

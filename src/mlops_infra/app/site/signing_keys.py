@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
@@ -11,6 +10,7 @@ from functools import cache, partial
 from pathlib import Path
 
 from mlops_infra.cache import cache_directory
+from mlops_infra.common.files import write_atomically
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
@@ -42,9 +42,7 @@ def signing_key(key: AptKey, base: Path) -> bytes:
         return stored
     newest = _newest(key, stored)
     path.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.NamedTemporaryFile(dir=path.parent, prefix=".key-", delete=False) as staged:
-        staged.write(newest)
-    Path(staged.name).replace(path)
+    write_atomically(path, newest, 0o600)
     return newest
 
 

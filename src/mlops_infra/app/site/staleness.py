@@ -12,6 +12,7 @@ from mlops_infra.app.site.difference import difference, keeps_changes
 from mlops_infra.app.site.git_history import Version, is_shallow, versions
 from mlops_infra.app.site.record import Record, digest_of
 from mlops_infra.app.site.secrets import keep
+from mlops_infra.common.text import first_lines
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -38,8 +39,8 @@ def stale_findings(site: Site, record: Record, *, overwrite: bool) -> Iterator[P
     if (doubt := doubt_about(site, record)) is None:
         return
     lines = difference(record.config, _on_disk(site))
-    more = [f"and {len(lines) - _LINES} more"] if len(lines) > _LINES else []
-    title, shown = "From the masters' file to this one:", (*lines[:_LINES], *more)
+    title = "From the masters' file to this one:"
+    shown = tuple(first_lines(lines, _LINES))
     last = f"the masters have one that was applied {record.history[-1].by}"
     if doubt.is_stale and not overwrite:
         yield PreflightFinding(

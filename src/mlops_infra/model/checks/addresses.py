@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from itertools import combinations
 from typing import Any
 
+from mlops_infra.common.text import some_of
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys, spell
@@ -163,8 +164,7 @@ def check_hosts_in_ranges(cluster: Cluster, ranges: list[KeyedRange]) -> Iterato
                 message = f"the address of {name}, {address}, is inside `{spell(where)}` ({range_})"
                 yield ConfigFinding(keys, message, "the range must not contain addresses of hosts")
     for where, names in inside.items():
-        more = f" and {len(names) - 6} more" if len(names) > 6 else ""
-        message = f"`{spell(where)}` contains the address of {', '.join(names[:6])}{more}"
+        message = f"`{spell(where)}` contains the address of {some_of(names, 6)}"
         yield ConfigFinding(where, message, "MetalLB would give it to a Service: use a range without it")
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from mlops_infra.common.text import count_of
 from mlops_infra.errors import ConfigError
 
 __all__ = ["ConfigProblems", "Mark", "Problem"]
@@ -82,7 +83,7 @@ class ConfigProblems(ConfigError):  # noqa: N818 - it contains several errors
             if excerpt := problem.excerpt():
                 parts.append(excerpt)
         super().__init__(
-            f"{path} has {count} problem{'s' if count != 1 else ''}",
+            f"{path} has {count_of(count, 'problem')}",
             details="\n".join(parts),
             remedy="correct the file, then run `mlops-infra validate`",
         )

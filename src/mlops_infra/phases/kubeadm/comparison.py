@@ -6,17 +6,15 @@ record tells which of them cluster.yaml declared earlier (`before`).
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
 
+from mlops_infra.common.durations import parse_exact_duration
 from mlops_infra.phases.host.toml import deep_merged
 from mlops_infra.resources.text import transition
 
 __all__ = ["described", "differences", "document_in", "revised", "text_of", "without"]
-
-_DURATION = re.compile(r"(?:(\d+)h)?(?:(\d+)m)?(?:(\d+(?:\.\d+)?)s)?")
 
 
 @cache
@@ -143,9 +141,8 @@ def _are_arguments(items: list[Any]) -> bool:
 
 def _normal(value: Any) -> Any:
     """Durations as seconds, so that `1m0s` equals `60s`."""
-    if isinstance(value, str) and value and (match := _DURATION.fullmatch(value)):
-        hours, minutes, seconds = (float(part or 0) for part in match.groups())
-        return hours * 3600 + minutes * 60 + seconds
+    if isinstance(value, str) and (seconds := parse_exact_duration(value)) is not None:
+        return float(seconds)
     return value
 
 

@@ -21,6 +21,7 @@ __all__ = [
     "CLIENTS",
     "KUBELET_PORT",
     "NODE_PORTS",
+    "PROXY_HEALTH_PORT",
     "Guarded",
     "Peers",
     "Service",
@@ -37,7 +38,8 @@ __all__ = [
 
 KUBELET_PORT, _ETCD = 10250, (2379, 2380)
 _ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER = 2381, 10257, 10259
-_PROXY_METRICS, _PROXY_HEALTH = 10249, 10256
+_PROXY_METRICS = 10249
+PROXY_HEALTH_PORT = 10256
 _VXLAN = 8472
 NODE_PORTS = "30000-32767"
 
@@ -81,7 +83,7 @@ def needed_ports(cluster: Cluster, role: Role) -> frozenset[int]:
     of_addons = {port.number for port in _addon_ports(cluster, role) if port.must_be_free}
     if role == "lb":
         return frozenset(of_addons | {lb.api_port, lb.ingress.http_port, lb.ingress.https_port, lb.stats.port})
-    node = of_addons | {KUBELET_PORT, 10248, 10249, 10256}
+    node = of_addons | {KUBELET_PORT, 10248, _PROXY_METRICS, PROXY_HEALTH_PORT}
     return frozenset(node | {MASTER_PORT, *_ETCD, 2381, 10257, 10259} if role == "master" else node)
 
 
@@ -106,7 +108,7 @@ def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
         metrics += [_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER]
     yield Guarded("kubelet", (str(KUBELET_PORT),), ("nodes", "pods"))
     yield Guarded("metrics", tuple(map(str, sorted(metrics))), ("nodes", "pods"))
-    yield Guarded("health of kube-proxy", (str(_PROXY_HEALTH),), ("hosts", "pods"))
+    yield Guarded("health of kube-proxy", (str(PROXY_HEALTH_PORT),), ("hosts", "pods"))
     yield from (Guarded(p.title, (str(p.number),), ("nodes",), ("tcp", "udp")) for p in of_addons if p.use == "peers")
     if cluster.network.has_tunnel:
         yield Guarded("Flannel", (str(_VXLAN),), ("nodes",), ("udp",))
@@ -224,7 +226,7 @@ def metrics_ports(cluster: Cluster, role: str) -> Iterator[int]:
 def ports_without_login(cluster: Cluster) -> list[int]:
     """The ports at which hosts serve metrics or their health to whoever can connect."""
     of_addons = (port.number for port in _addon_ports(cluster, "master") if port.use == "scraped")
-    return sorted({_ETCD_METRICS, _PROXY_METRICS, _PROXY_HEALTH, *of_addons})
+    return sorted({_ETCD_METRICS, _PROXY_METRICS, PROXY_HEALTH_PORT, *of_addons})
 
 
 def _scraped_ports(cluster: Cluster, role: str) -> Iterable[int]:
