@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from mlops_infra.common.sizes import parse_quantity
 from mlops_infra.core import MASK
-from mlops_infra.kube.objects import parse_quantity
 
 __all__ = ["differences", "shown_object", "undeclared_entries"]
 
