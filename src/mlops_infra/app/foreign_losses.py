@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+from mlops_infra.common.text import first_lines
 from mlops_infra.core import Change, Plan, PlannedStep, Shell
 from mlops_infra.core.foreign_work import CONTAINERS, ForeignWork
 
@@ -88,9 +89,7 @@ def losses_text(losses: Iterable[Loss]) -> str:
         groups.setdefault(f"{loss.host}: {loss.cause}:", []).append(f"  {loss.work}")
     lines = []
     for heading, names in groups.items():
-        lines += [heading, *names[:_SHOWN]]
-        if len(names) > _SHOWN:
-            lines.append(f"  and {len(names) - _SHOWN} more (`mlops-infra status --json` lists them)")
+        lines += [heading, *first_lines(names, _SHOWN, "  and {} more (`mlops-infra status --json` lists them)")]
     return "\n".join(lines)
 
 

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
+from mlops_infra.common.waiting import tries
 from mlops_infra.core import Emit, Event, EventKind, Facts, HostProblem, Probe, Unknown, https_url
 from mlops_infra.engine.errors import LockedOut
 from mlops_infra.engine.observation import Observation, ProbeSet, known
@@ -104,14 +105,13 @@ class Connections:
         with self._session_locks[host]:
             if (old := self._sessions.pop(host, None)) is not None:
                 old.close()
-            for left in reversed(range(attempts)):
+            for is_last in tries([pause] * (attempts - 1)):
                 try:
                     return self.session(host)
                 except TransportError:
-                    if left == 0 or self._closed:
+                    if is_last or self._closed:
                         raise
                     self._failed.pop(host, None)
-                    time.sleep(pause)
             raise AssertionError("at least one attempt")
 
     def check_new_connection(self, host: str) -> None:

@@ -103,12 +103,12 @@ def test_a_line_of_another_format_is_kept() -> None:
     assert parse_line("w1", "", "-- Boot --") == Line("w1", None, "", "-- Boot --")
 
 
-@pytest.mark.parametrize(("text", "seconds"), [("30s", 30), ("10m", 600), ("2h", 7200), ("1d", 86400)])
+@pytest.mark.parametrize(("text", "seconds"), [("30s", 30), ("10m", 600), ("1h30m", 5400), ("2h", 7200), ("1d", 86400)])
 def test_spans_of_time(text: str, seconds: int) -> None:
     assert parse_since(text).total_seconds() == seconds
 
 
-@pytest.mark.parametrize("text", ["", "10", "5 minutes", "-1h"])
+@pytest.mark.parametrize("text", ["", "10", "5 minutes", "-1h", "9999999999d"])
 def test_invalid_time_spans_are_refused(text: str) -> None:
     with pytest.raises(UsageError, match="not a duration"):
         parse_since(text)

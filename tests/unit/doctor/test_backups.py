@@ -48,7 +48,7 @@ def test_a_stopped_schedule_is_reported_with_its_last_failure() -> None:
     finding = made.only.finding
     assert made.only.check == "backup.age"
     assert finding.brief.startswith(
-        "scheduled backups do not work: the last one is 2 days old; the last run failed at 2026-11-23"
+        "scheduled backups do not work: the last one is 2 d old; the last run failed at 2026-11-23"
     )
     assert "no snapshot was kept" in finding.evidence
     assert finding.remedy == (
@@ -80,7 +80,7 @@ def test_only_missing_copies_of_the_last_backup_are_reported() -> None:
 
 def test_the_maximum_age_is_that_of_the_alert(sick: Platform) -> None:
     sick.local = Local(backups=(KnownBackup("b", NOW - timedelta(hours=40)),))
-    assert (sick.only.check, sick.only.finding.brief) == ("backup.age", "the last backup is 40 hours old")
+    assert (sick.only.check, sick.only.finding.brief) == ("backup.age", "the last backup is 40 h old")
     weekly = Platform(cluster=cluster_of(monitoring={"enabled": False, "backup_max_age": "8d"}))
     weekly.local = sick.local
     assert weekly.findings == ()

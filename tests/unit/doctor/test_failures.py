@@ -123,7 +123,7 @@ def test_only_volumes_of_users_need_a_backup():
         ({"hours": 1}, []),
         ({"hours": 1, "success": False}, []),
         ({"hours": 1, "failures": 1}, ["the last backup of its volumes has failed"]),
-        ({"success": False}, ["its volumes have had no backup for 2 days"]),
+        ({"success": False}, ["its volumes have had no backup for 2 d"]),
     ],
 )
 def test_the_backup_of_a_node_is_judged_by_its_metrics(state, said):

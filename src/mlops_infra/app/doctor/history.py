@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import secrets as randomness
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.doctor.check import Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
 from mlops_infra.errors import ExitCode
@@ -148,15 +146,10 @@ def save(site: Site, memory: StoredDiagnosis) -> bool:
     """Replaces the file atomically, with mode 0600. Returns False if it cannot be written."""
     text = json.dumps({"at": memory.at.isoformat(), "findings": [_kept(one) for one in memory.found]}, indent=1)
     path = _place(site)
-    staged = path.with_name(f".{path.name}.{randomness.token_hex(4)}")
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with os.fdopen(os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as out:
-            out.write(text + "\n")
-        staged.replace(path)
+        write_atomically(path, f"{text}\n".encode(), 0o600)
     except OSError:
-        with suppress(OSError):
-            staged.unlink()
         return False
     return True
 

@@ -29,6 +29,7 @@ from mlops_infra.app.site.record import Record, ask_masters
 from mlops_infra.app.site.recorded_values import open_running_site
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
+from mlops_infra.common.files import open_atomically
 from mlops_infra.core import Secret
 from mlops_infra.doctor.collect import api_script, host_script, sections
 from mlops_infra.doctor.diagnosis import Diagnosis
@@ -321,20 +322,14 @@ def archive(path: Path, found: Collected, pages: Mapping[str, str]) -> int:
     Raises InfraError if it cannot be written.
     """
     name = path.name.removesuffix(".gz").removesuffix(".tar").removesuffix(".tgz")
-    staged = path.with_name(f".{path.name}.{randomness.token_hex(4)}")
     try:
-        with (
-            os.fdopen(os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out,
-            tarfile.open(fileobj=out, mode="w:gz") as tar,
-        ):
+        with open_atomically(path, 0o600) as out, tarfile.open(fileobj=out, mode="w:gz") as tar:
             for place, text in {**pages, **found.files}.items():
                 content = text.encode("utf-8", "replace")
                 entry = tarfile.TarInfo(f"{name}/{place}")
                 entry.size, entry.mode, entry.mtime = len(content), 0o600, int(found.at.timestamp())
                 tar.addfile(entry, io.BytesIO(content))
-        staged.replace(path)
     except OSError as error:
-        staged.unlink(missing_ok=True)
         raise InfraError(
             f"{path} cannot be written: {error.strerror}", remedy="Choose another file: --out FILE."
         ) from error

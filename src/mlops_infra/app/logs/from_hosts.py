@@ -13,6 +13,7 @@ from typing import Literal
 
 from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.common.durations import parse_duration
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import roles_of
@@ -140,12 +141,11 @@ def _remedy() -> str:
 
 
 def parse_since(text: str) -> timedelta:
-    """`30s`, `10m`, `2h` or `1d`. Raises UsageError."""
-    found = re.fullmatch(r"(\d+)([smhd])", text.strip())
-    if found is None:
+    """Returns a duration such as `30s`, `1h30m` or `1d`. Raises UsageError."""
+    seconds = parse_duration(text.strip())
+    if seconds is None or seconds >= timedelta.max.total_seconds():
         raise UsageError(f"--since {text}: not a duration", remedy="Use s, m, h or d, like 30s, 10m, 2h or 1d.")
-    unit = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}[found[2]]
-    return timedelta(**{unit: int(found[1])})
+    return timedelta(seconds=seconds)
 
 
 def script_of(source: Source, *, lines: int, since: timedelta | None, following: bool) -> str:

@@ -227,4 +227,4 @@ def jobs_text(runs: Runs, pods: Iterable[Pod]) -> str:
 def names_of(pods: Iterable[Pod]) -> str:
     """Their workloads, as a list in a sentence."""
     names = sorted({pod.workload for pod in pods})
-    return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
+    return some_of(names, _SHOWN)

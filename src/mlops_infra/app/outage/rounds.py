@@ -10,6 +10,7 @@ from typing import NamedTuple
 from mlops_infra.app.outage.endpoints import single_replicas
 from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform, ProbesByHost
+from mlops_infra.common.text import some_of
 from mlops_infra.kube.pod import demand
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -89,8 +90,7 @@ def workers_at_once(now: Situation) -> Concurrency:
     if most < 2:
         return Concurrency()
     if exposed := _without_budget(now):
-        more = f" and {len(exposed) - 3} more" if len(exposed) > 3 else ""
-        return Concurrency(1, f"no disruption budget protects {', '.join(exposed[:3])}{more}")
+        return Concurrency(1, f"no disruption budget protects {some_of(exposed, 3)}")
     needs = demand(now.nodes.values(), now.pods, {node.name for node in now.cluster.pod_nodes}).values()
     fitting = [n for n in range(1, most + 1) if all(wanted <= sum(rooms[n:], Decimal(0)) for wanted, rooms in needs)]
     number = max(fitting, default=1)

@@ -8,6 +8,7 @@ import time
 from collections.abc import Collection, Sequence
 from datetime import datetime
 
+from mlops_infra.common.durations import span_text
 from mlops_infra.core import ApiList, Facts
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.objects import Object
@@ -67,7 +68,7 @@ class Runs:
         limit = job.spec.get("activeDeadlineSeconds")
         if limit and "startTime" in job.status:
             minutes = math.ceil(max(limit - _age(job.status["startTime"]), 0) / 60)
-            return f"{text} ({minutes // 60}h{minutes % 60:02}m of its --time left)"
+            return f"{text} ({span_text(minutes * 60)} of its --time left)"
         if _kind_of(pod) == "notebook":
             return f"{text} (until it is idle)"
         if _kind_of(pod) == "run":

@@ -183,8 +183,9 @@ class Platform:
         was_shown = self.truth.has_compared
         found = self.truth.staleness(self.context.site, self.record(), overwrite=self.request.overwrite)
         refuse(found)
-        for doubt in () if was_shown else found:
-            note(doubt.brief)
+        if not was_shown:
+            for doubt in found:
+                note(doubt.brief)
 
     def look(self, probes: ProbesByHost) -> Observation:
         """Queries these hosts and nothing else. The API is asked on the masters among them."""

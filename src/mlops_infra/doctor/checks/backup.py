@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
+from mlops_infra.common.durations import age_text
 from mlops_infra.core import Command
 from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
@@ -64,7 +65,7 @@ def _age(view: View, _: str) -> Verdict:
     if not old:
         return OK
     return Finding(
-        f"the last backup is {_span(view.now - last.at)} old",
+        f"the last backup is {age_text((view.now - last.at).total_seconds())} old",
         last.path,
         "`backup etcd` was not run since, and there is no schedule (`backup.schedule`)",
         "mlops-infra backup etcd",
@@ -78,7 +79,7 @@ def _scheduled(view: View, last: KnownBackup | None, *, old: bool) -> Verdict:
     failed = f"failed at {failure[0]:%Y-%m-%d %H:%M} UTC on {host}" if failure else ""
     words = (output_of(view.facts(host), control_plane(view.cluster.host_named(host))) or {}).get("backup-log", ())
     if old or (last is None and failure):
-        how = f"the last one is {_span(view.now - last.at)} old" if last else "there is none yet"
+        how = f"the last one is {age_text((view.now - last.at).total_seconds())} old" if last else "there is none yet"
         return Finding(
             f"scheduled backups do not work: {how}" + (f"; the last run {failed}" if failed else ""),
             "\n".join(filter(None, (*words, f"last good backup: {last.path}" if last else ""))),
@@ -99,10 +100,6 @@ def _scheduled(view: View, last: KnownBackup | None, *, old: bool) -> Verdict:
             is_root_cause=True,
         )
     return OK
-
-
-def _span(age: timedelta) -> str:
-    return f"{age.days} days" if age.days > 1 else f"{age.total_seconds() / 3600:.0f} hours"
 
 
 @Check.named("backup.none", Severity.WARNING, scope="cluster", needs=control_plane_of_masters, advice=True)
@@ -179,7 +176,9 @@ def _volumes(view: View, host: str) -> Verdict:
     if not is_old and not numbers.get("failures"):
         return _incomplete(answer.stdout) if answer and numbers.get("left_out") else OK
     return Finding(
-        f"its volumes have had no backup for {_span(age)}" if is_old else "the last backup of its volumes has failed",
+        f"its volumes have had no backup for {age_text(age.total_seconds())}"
+        if is_old
+        else "the last backup of its volumes has failed",
         f"journalctl -u {UNIT}" if view.cluster.backup.schedule.enabled else "there is no schedule (`backup.schedule`)",
         remedy=f"mlops-infra backup volumes --limit {host}",
         is_root_cause=True,

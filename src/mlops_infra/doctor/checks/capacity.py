@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
+from mlops_infra.common.sizes import size_text
 from mlops_infra.core import Absent
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes
 from mlops_infra.doctor.evidence.objects import pods_of
@@ -24,7 +25,7 @@ def _spare(view: View, _: str) -> Verdict:
         return NO_API if nodes is None or pods is None else Skipped("only one node runs ordinary pods: none can move")
     short = []
     for resource, (wanted, rooms) in demand(map(Node, nodes), map(Pod, pods), places).items():
-        shown, left = {"cpu": _cores, "memory": _gib}[resource], sum(rooms[1:], Decimal(0))
+        shown, left = {"cpu": _cores, "memory": _memory}[resource], sum(rooms[1:], Decimal(0))
         if rooms and wanted > left:
             short.append(f"{resource}: {shown(wanted)} requested, {shown(left)} available without the largest node")
     if not short:
@@ -41,5 +42,5 @@ def _cores(number: Decimal) -> str:
     return f"{number:.1f} CPU"
 
 
-def _gib(number: Decimal) -> str:
-    return f"{number / 2**30:.1f} GiB"
+def _memory(number: Decimal) -> str:
+    return size_text(float(number))

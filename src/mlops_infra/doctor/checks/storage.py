@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 from shlex import quote
 
+from mlops_infra.common.text import count_of
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict, api_probes, kubectl
 from mlops_infra.doctor.evidence.objects import Item, age, name_of, objects_finding, of_objects, pods_of
 from mlops_infra.doctor.probes import OBJECTS
@@ -67,7 +68,7 @@ def _released(view: View, volumes: tuple[Item, ...]) -> Verdict:
     if not left:
         return OK
     return Finding(
-        f"{len(left)} volume{'s' * (len(left) > 1)} without a claim: {', '.join(left[:4])}",
+        f"{count_of(len(left), 'volume')} without a claim: {', '.join(left[:4])}",
         "PersistentVolume: Released",
         "its storage class keeps volumes (reclaimPolicy: Retain), or the provisioner could not delete it",
         kubectl(view.a_master, f"describe pv {quote(left[0])}"),

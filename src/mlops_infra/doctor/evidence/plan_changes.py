@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from mlops_infra.common.text import first_lines
 from mlops_infra.core import Change
 from mlops_infra.doctor.check import OK, Finding, Skipped, Verdict
 from mlops_infra.doctor.view import View
@@ -37,5 +38,4 @@ def brief_of(changes: tuple[Change, ...]) -> str:
 
 def evidence_of(changes: tuple[Change, ...], lines: int = 8) -> str:
     diff = [line for c in changes for line in c.diff.splitlines()]
-    more = len(diff) - lines
-    return "\n".join(diff[:lines] + ([f"… and {more} more lines"] if more > 0 else []))
+    return "\n".join(first_lines(diff, lines, "… and {} more lines"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from mlops_infra.common.text import some_of
 from mlops_infra.kube.objects import selects
 
 __all__ = ["Webhook", "service_of"]
@@ -75,4 +76,4 @@ def service_of(raw: Mapping[str, Any]) -> str:
 
 
 def _some(words: Sequence[str], between: str = ", ") -> str:
-    return between.join(words[:_SHOWN]) + (f" and {len(words) - _SHOWN} more" if len(words) > _SHOWN else "")
+    return some_of(words, _SHOWN, between)

@@ -10,6 +10,7 @@ from typing import Any
 
 from mlops_infra.app.init.ansible.inventory import VAULT, Inventory
 from mlops_infra.app.init.ansible.ssh_options import Jump, jump_host, ssh_options
+from mlops_infra.common.text import some_of
 from mlops_infra.model.loading.problem import Mark, Problem
 from mlops_infra.render.foreign import evaluate
 
@@ -40,13 +41,9 @@ class Notes:
 
     def problems(self) -> list[Problem]:
         return [
-            Problem(Mark(self.path), f"{_listed([*hosts])}: {message}" if hosts else message, hint=hint)
+            Problem(Mark(self.path), f"{some_of([*hosts])}: {message}" if hosts else message, hint=hint)
             for (message, hint), hosts in self.said.items()
         ]
-
-
-def _listed(hosts: list[str]) -> str:
-    return ", ".join(hosts[:5]) + (f" and {len(hosts) - 5} more" if len(hosts) > 5 else "")
 
 
 class HostVariables:
