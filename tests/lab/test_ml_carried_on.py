@@ -122,7 +122,9 @@ def test_the_training_finishes_in_its_pod_and_its_results_can_be_pulled_and_resu
     assert "before\nafter\n" in resumed.stdout
 
 
-def test_the_earlier_mlops_still_runs_and_pulls_what_todays_has_saved(ada, work):
+def test_the_earlier_mlops_still_runs_and_pulls_what_todays_has_saved(version, ada, work):
+    if version != "0.5.0":
+        pytest.skip("only the `mlops` of the latest release has to keep working")
     new = ada.json("run", *SHELL, "echo new >outputs/model; echo home >~/score")["id"]
     assert "new\n" in work.member("run", "--resume", new, *SHELL, "cat outputs/model", timeout=180).stdout
     files = work.member.json("pull", new)["files"]

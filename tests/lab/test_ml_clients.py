@@ -1,4 +1,4 @@
-"""Laptops and platforms are upgraded separately: release 0.3 and today's code meet in both ways.
+"""Today's `mlops` on a platform of release 0.3, before and after `up`.
 
 Each test uses the platform as the last one left it.
 """
@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 from earlier_release import earlier_release
 from ml_site import HOSTS, ml_platform, up
-from platform_lab import PlatformLab, wait_for
+from platform_lab import PlatformLab
 from workbench_site import Member
 
 pytestmark = [
@@ -56,25 +56,25 @@ def serve(member, version):
     assert member.call("shop", "/version") == (200, version)
 
 
-def test_todays_client_on_the_older_platform_works_and_says_what_to_upgrade(old, new):
+@pytest.fixture(scope="module")
+def first(old):
+    """The id of a run of that release."""
     assert "--resume" not in old("run", "--help").stdout
-    first = old.json("run", *COUNT)["id"]
+    return old.json("run", *COUNT)["id"]
+
+
+def test_before_up_it_starts_nothing_and_still_reads(first, old, new):
     serve(old, "old")
-    done = new("run", "--resume", first)
-    assert done.stdout.endswith("step\nstep\n") and "to upgrade mlops-infra" in done.stderr
-    assert pulled(new, first) == "step\n" and new("run", "--again", first).stdout.endswith("step\n")
-    serve(new, "new")
+    assert "`mlops-infra up`" in new("run", "--resume", first, rc=1).stderr
+    assert pulled(new, first) == "step\n" and new("logs", first).stdout.endswith("step\n")
 
 
-def test_the_released_client_works_on_todays_platform(old, new):
+def test_after_up_it_continues_the_run_and_the_renewed_endpoint(first, new):
     up(new.lab)
-    assert old.call("shop", "/version") == (200, "new")
-    old("rollback", "shop")
-    # That release's rollback returns before the ingress has dropped the withdrawn replica.
-    wait_for(lambda: old.call("shop", "/version") == (200, "old"), 15, 1)
-    serve(old, "old again")
-    own = old.json("run", *COUNT)["id"]
-    of_a_colleague = new.json("run", "--resume", own)["id"]
-    assert (pulled(old, own), pulled(old, of_a_colleague)) == ("step\n", "step\nstep\n")
-    assert old("logs", of_a_colleague).stdout.endswith("step\nstep\n") and old.listed(of_a_colleague)["exit_code"] == 0
-    old("stop", "shop", "--yes")
+    assert new("run", "--resume", first).stdout.endswith("step\nstep\n")
+    assert new("run", "--again", first).stdout.endswith("step\n")
+    assert new.call("shop", "/version") == (200, "old")
+    assert "mlops renew shop" in new("serve", *SHOP, "--", "python", "-m", "http.server", rc=1).stderr
+    assert new.json("renew", "shop") == {"shop": "renewed"}
+    serve(new, "new")
+    new("stop", "shop", "--yes")

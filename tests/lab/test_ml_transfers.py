@@ -30,6 +30,7 @@ pytestmark = [
 ]
 
 RELEASES = {"0.3": "e7e25aec", "0.4": "3498d24c"}
+_COMMITS = {**RELEASES, "0.5": "2ac697d4"}
 SHELL = ("--cpus=0.1", "sh", "-ec")
 CURL = 'curl -sS --cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
 MODEL = "cd outputs; head -c {} /dev/urandom >model; sha256sum model >sums"
@@ -55,9 +56,12 @@ def with_release(ada, tmp_path_factory):
     """Returns the same person with the `mlops` of an earlier release, whose runs have that release's agent."""
 
     def member(name):
-        source = earlier_release(RELEASES[name], ada.lab, tmp_path_factory.mktemp("source")).source
+        source = earlier_release(_COMMITS[name], ada.lab, tmp_path_factory.mktemp("source")).source
         earlier = WithEarlierClient(ada.lab, ada.home, ada.folder, source)
-        assert "--snapshot" not in earlier("pull", "--help").stdout
+        if name in RELEASES:
+            assert "--snapshot" not in earlier("pull", "--help").stdout
+        else:
+            assert earlier("--version").stdout == "mlops 0.5.0\n"
         return earlier
 
     return member
@@ -68,7 +72,7 @@ def fetched(member, id_, *options):
     return {Path(file).name: (member.folder / file).read_bytes() for file in files}
 
 
-def test_an_earlier_snapshot_is_chosen_and_release_0_4_gets_the_newest(ada, with_release):
+def test_an_earlier_snapshot_is_chosen_and_release_0_5_gets_the_newest(ada, with_release):
     script = "echo 1 >outputs/step; seq 300000; echo ready; until [ -e /tmp/go ]; do sleep 1; done"
     id_ = started(ada, *SHELL, f"{script}; echo 2 >outputs/step; exit 3")
     wait_for(lambda: ada.json("pull", id_, "--list")["files"], 120, 3)
@@ -76,24 +80,24 @@ def test_an_earlier_snapshot_is_chosen_and_release_0_4_gets_the_newest(ada, with
     cue(ada.lab, id_)
     assert "299990" not in ada("logs", id_, "-f", "--tail=2", rc=3).stdout
     earlier = ada.json("pull", id_, "--list")["snapshots"][1]["name"]
-    assert fetched(with_release("0.4"), id_) == {"step": b"2\n"}
+    assert fetched(with_release("0.5"), id_) == {"step": b"2\n"}
     assert fetched(ada, id_, "step", "--snapshot", earlier) == {"step": b"1\n"}
     assert (
         "step=1\n" in ada("run", "--resume", id_, "--snapshot", earlier, *SHELL, "echo step=$(cat outputs/step)").stdout
     )
 
 
-def test_release_0_4_pulls_two_copies(ada, with_release):
+def test_release_0_5_pulls_two_copies(ada, with_release):
     id_ = ada.json("run", "--nodes=2", *SHELL, "echo $RANK >outputs/shard-$RANK")["id"]
-    assert fetched(with_release("0.4"), id_) == {"shard-0": b"0\n", "shard-1": b"1\n"}
+    assert fetched(with_release("0.5"), id_) == {"shard-0": b"0\n", "shard-1": b"1\n"}
 
 
-def test_release_0_4_pulls_borrowed_packs(ada, with_release):
+def test_release_0_5_pulls_borrowed_packs(ada, with_release):
     first = ada.json("run", *SHELL, MODEL.format("20M"))["id"]
     second = ada.json("run", "--resume", first, *SHELL, "echo 1 >outputs/more")
     url = f"$MLFLOW_TRACKING_URI/api/2.0/mlflow-artifacts/artifacts?path={second['artifacts']}/snapshots"
     assert "borrowed-0.json" in ada.shell(f'{CURL} "{url}"')
-    assert fetched(with_release("0.4"), second["id"]).keys() == {"model", "sums", "more"}
+    assert fetched(with_release("0.5"), second["id"]).keys() == {"model", "sums", "more"}
     ada("pull", second["id"], "--to=new")
     ada.shell(f"diff -r new outputs/{second['id']} && cd new && sha256sum -c sums")
 

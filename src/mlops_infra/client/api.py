@@ -423,6 +423,7 @@ class Client:
 
     def prepare_removal(self, run: Run | str, paths: Sequence[str]) -> Removal:
         check_words("paths", paths)
+        self.session.refuse_old_platform()
         found = self._find(run)
         if found.has_ended:
             runs.wait_until_saved(self.session, [found], self._say)

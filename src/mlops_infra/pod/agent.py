@@ -36,7 +36,7 @@ from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explai
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed
 from mlops_infra.pod.install.mlflow_runs import allow_own_runs
-from mlops_infra.pod.jobs.children import site_settings, stop_children
+from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.failed_starts import refuse_another_start
 from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
@@ -75,7 +75,6 @@ class Agent:
         self.installed: Installed | None = None
         self.monitor: Monitor | None = None
         self.home, self.view = HomeCache(self.log.say), cache.view_of(self.job.pod_name)
-        self.pruning = Thread(target=cache.prune, args=(order.cache_size,), daemon=True)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
         signal.signal(signal.SIGIO, signal.SIG_IGN)
         Thread(target=self.log.serve, daemon=True).start()
@@ -83,7 +82,7 @@ class Agent:
     def main(self) -> int:
         result = Result(1)
         try:
-            self.keeping = Keeping(self.order, self.job, self.log, keeper_saves_home=site_settings().saves_home)
+            self.keeping = Keeping(self.order, self.job, self.log)
             self.job.wait_for_predecessors()
             # The code counts also if the diagnosis fails.
             result = Result(self.work(self.keeping))
@@ -122,8 +121,6 @@ class Agent:
         if recipe.has_program:
             sets = DataSets(self.order.cache_size, self.log.say, self.job.stopping)
             when_possible(lambda: sets.provide_all(recipe.data.values(), self.view))
-        if not self.order.has_node_keeper:
-            self.pruning.start()
         if rollout := self.order.rollout:
             self.release(rollout, keeping, files)
             return 0
@@ -364,8 +361,6 @@ class Agent:
             job.report(result)
         if self.installed:
             self.installed.keep_compiled()
-        if self.pruning.is_alive():
-            self.pruning.join(60)
         return result.exit_code
 
 

@@ -40,7 +40,9 @@ def test_mlops_key_names_a_replica_that_has_the_key_until_it_has_not(monkeypatch
 
     monkeypatch.setattr(endpoint_keys, "keys_secret", lambda *_: secret)
     monkeypatch.setattr(endpoint_keys, "_LONGEST_WAIT", -1)
-    session = SimpleNamespace(api=api, items=lambda *_: [replica()], page=answering("earlier"))
+    session = SimpleNamespace(
+        api=api, items=lambda kind, _: [replica()] if kind == "pods" else [], page=answering("earlier")
+    )
     said = []
     keys = endpoint_keys.Keys(session, "wine", said.append)
     for _ in range(2):
@@ -54,26 +56,35 @@ def test_mlops_key_names_a_replica_that_has_the_key_until_it_has_not(monkeypatch
 
 
 @pytest.mark.parametrize(
-    ("container", "loaded", "is_restarted", "is_withdrawn"),
+    ("container", "loaded", "is_withdrawn"),
     [
-        ("helper", CURRENT, False, True),
-        ("helper", "earlier", False, False),
-        ("helper", None, False, False),
-        ("gateway", None, False, False),
-        ("gateway", None, True, True),
+        ("helper", CURRENT, True),
+        ("helper", "earlier", False),
+        ("helper", None, False),
+        ("gateway", None, False),
     ],
 )
-def test_a_rotation_asks_the_replicas(monkeypatch, container, loaded, is_restarted, is_withdrawn):
+def test_a_rotation_asks_the_replicas(monkeypatch, container, loaded, is_withdrawn):
     monkeypatch.setattr(shared_secrets, "_LONGEST_WAIT_FOR_KEYS", -1)
     objects = {"secrets": [{"data": {"KEY": "a2V5"}}], "pods": [replica(container)]}
     admin = SimpleNamespace(items=lambda *words: objects[words[2]], run=answering(loaded))
     endpoints = (shared_secrets.Endpoint("vision", "wine", ("default",), True, False),)
-    not_restarted = () if is_restarted else ("vision/wine",)
-    unconfirmed = rotation._unconfirmed_keys(admin, endpoints, not_restarted)
+    unconfirmed = rotation._unconfirmed_keys(admin, endpoints)
     planned = rotation.Rotation("vision", ("vision",), endpoints, (), True)
-    done = rotation.Rotated(planned, (), not_restarted, (), unconfirmed)
+    done = rotation.Rotated(planned, (), (), (), unconfirmed)
     assert rotated_shape(done)["old_keys_withdrawn"] is is_withdrawn
     assert ("old keys of vision/wine may still work" in rotated_text(done, STYLE)) != is_withdrawn
+
+
+@pytest.mark.parametrize("kind", ["deployments", "pods"])
+def test_a_rotation_is_refused_while_a_gateway_cannot_reload_its_keys(kind):
+    old = replica("gateway")
+    old["metadata"]["labels"] = {"mlops/endpoint": "wine"}
+    found = old if kind == "pods" else {"metadata": {"name": "serve-wine"}, "spec": {"template": old}}
+    admin = SimpleNamespace(items=lambda *words: [found] if kind in words else [])
+    with pytest.raises(InfraError, match="Nothing was replaced: vision/wine") as raised:
+        shared_secrets.Namespace(admin, "vision").endpoints()
+    assert "mlops renew wine" in raised.value.remedy
 
 
 @pytest.mark.parametrize(
@@ -97,4 +108,4 @@ def test_a_rotation_asks_the_canary_of_a_restarted_endpoint(monkeypatch, contain
     canary = replica(container) | {"metadata": {"name": "canary-a1-1"}}
     secret = {"data": {"KEY": "a2V5"}}
     admin = SimpleNamespace(items=lambda *words: [canary if wine.selector in words else secret], run=answering("old"))
-    assert rotation._unconfirmed_keys(admin, [wine], ()) == ("vision/wine",)
+    assert rotation._unconfirmed_keys(admin, [wine]) == ("vision/wine",)

@@ -37,11 +37,7 @@ SETTINGS = Settings(
     domain="ml.test",
     cache_size=2**30,
     variables={},
-    has_node_keeper=True,
-    keeps_folders=True,
-    saves_home=True,
     gateway_image="haproxy",
-    can_launch=True,
     bucket="datasets",
 )
 VARIABLES = {
@@ -302,8 +298,6 @@ class StandInPlatform:
 
     def _enter_pod(self, patch, name, work):
         work.mkdir(parents=True)
-        told = self.kubernetes[f"configmaps/{SETTINGS_MAP}"]["data"][SETTINGS_FILE]
-        patch.setattr(agent, "site_settings", lambda: Settings.from_json(told))
         node_cache = self._folder / "cache"
         for module_name, module in list(sys.modules.items()):
             if not module_name.startswith("mlops_infra.pod."):

@@ -2,10 +2,12 @@
 
 import json
 import re
+import time
 from collections import Counter
 from concurrent.futures import Executor, Future
 from contextlib import suppress
 from dataclasses import replace
+from io import BytesIO
 from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import urlencode
@@ -38,11 +40,12 @@ from mlops_infra.pod.saving.scan import Scanner
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Watch
 from mlops_infra.pod.saving.withheld import fingerprints_of
-from mlops_infra.pod.snapshots.generations import generation_of
+from mlops_infra.pod.snapshots.generations import LAST_ROUND, attempt_of, generation_of
 from mlops_infra.pod.snapshots.history import History
 from mlops_infra.pod.snapshots.home import with_tilde
 from mlops_infra.pod.snapshots.ignore import Ignored
-from mlops_infra.pod.snapshots.snapshot import FOLDER, Snapshot
+from mlops_infra.pod.snapshots.packs import Packer
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry, Snapshot
 from mlops_infra.pod.snapshots.spool import UNSAVED, Spool
 
 RUN = "a" * 32
@@ -245,13 +248,12 @@ class Pod:
         proposed = proposal(commits, history.names, origin)
         if size == 1:
             origin = replace(origin, generation=generation_of(proposed["attempt"], 0))
-        stays = settings.get("folder_stays", True)
-        self.spool = Spool(self.node / ("runs" if stays else f"cache/{UNSAVED}") / folder.name, origin, artifacts)
-        self.top = self.spool.place / PROJECT if stays else folder / "code"
+        self.spool = Spool(self.node / "runs" / folder.name, origin, artifacts)
+        self.top = self.spool.place / PROJECT
         (self.top / "outputs").mkdir(parents=True)
         self.write({name: content for name, content in (code or {}).items() if not name.endswith("/")})
         ignored = settings.get("ignored", {})
-        scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()), has_home=stays)
+        scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()), has_home=True)
         sent = scanner.scan().versions
         keep_untaken(history, rank, proposed["newest"])
         source = choose(store, commits, proposed["newest"], earlier)
@@ -265,7 +267,6 @@ class Pod:
         self.watch = Watch(scanner, project.code, lambda: self.now, own_accesses)
         uploader = Uploader(store, self.spool)
         copier = Copier(self.top, self.spool, uploader, secrets)
-        copier.folder_stays = stays
         self.results = Results(
             project, Snapshot(outputs=settings.get("saved", "outputs")), copier, uploader, self.spool
         )
@@ -308,6 +309,21 @@ class Pod:
         if ending is Ending.SUCCEEDED:
             self.spool.end_file.write_text('["FINISHED", 0]')
         self.spool.close()
+
+    def leave_spool_of_0_4(self, files, generation=None):
+        """Ends as the agent of release 0.4 does without a store. Returns its spool, which has packs and their list."""
+        origin = self.spool.origin
+        last = generation or generation_of(attempt_of(origin.generation), LAST_ROUND)
+        spool = Spool(self.node / "cache" / UNSAVED / origin.pod, replace(origin, generation=last), origin.artifacts)
+        self.spool.delete()
+        packer = Packer(spool.add_pack)
+        for path, content in files.items():
+            packer.add(path, BytesIO(content), len(content))
+        packer.flush()
+        entries = {path: Entry(FILE, 0o644, 0, packer.pieces[path]) for path in files}
+        snapshot = Snapshot(entries, packer.sizes, outputs="outputs", time=time.time(), is_last=True)
+        spool.list_file.write_bytes(snapshot.to_bytes())
+        return spool
 
     def files(self):
         return contents(self.top)

@@ -81,14 +81,6 @@ def test_the_counts_of_release_0_4_are_read():
     assert not Counts.from_json(text).has_read_streams
 
 
-def test_the_metrics_of_release_0_3_are_read_in_favour_of_the_new_version():
-    text = 'requests_total{a="b",code="200"} 3\n' + "".join(
-        f'seconds_bucket{{a="b",le="{bound}"}} {count}\n' for bound, count in (("0.1", 1), ("0.25", 3), ("+Inf", 3))
-    )
-    read = Counts.from_metrics(text)
-    assert (read.accepted, read.quantile(0.5), Counts.from_json(read.to_json())) == (3, 250, read)
-
-
 @pytest.mark.parametrize(("grpc", "status"), [("-", 200), ("0", 200), ("2", 500), ("3", 400), ("14", 503)])
 def test_an_error_of_grpc_counts_although_it_has_the_status_200(grpc, status):
     assert Ended.of_line(f"200 3 -- KEY 1 1 {grpc} - -").status == status

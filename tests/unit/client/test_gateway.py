@@ -16,7 +16,6 @@ from types import SimpleNamespace
 import pytest
 
 from local_replica import free_port, local_gateway, until
-from mlops_infra.pod.serving.counts import Counts
 
 pytestmark = pytest.mark.tools
 
@@ -308,7 +307,7 @@ def test_a_replica_ends_only_after_its_last_answer(site):
     assert site.gateway.page("/drained", timeout=60)
 
 
-def test_the_metrics_keep_their_names_and_a_release_of_0_3_reads_them(site):
+def test_the_metrics_keep_their_names(site):
     for path, headers in (("/", KEY), ("/", KEY), ("/bad", KEY), ("/busy", KEY), ("/", {})):
         call(site, path, headers=headers)
     assert statuses(site, 5) == {200: 2, 401: 1, 500: 1, 503: 1}
@@ -317,4 +316,3 @@ def test_the_metrics_keep_their_names_and_a_release_of_0_3_reads_them(site):
     assert f'mlops_endpoint_seconds_bucket{{{labels},le="+Inf"}} 5\n' in text
     assert f"mlops_endpoint_hanging_requests{{{labels}}} 0\n" in text
     assert sum(map(int, re.findall(r'requests_total\{.*code="\d+"\} (\d+)', text))) == 5
-    assert Counts.from_metrics(text).milliseconds.total() == 5

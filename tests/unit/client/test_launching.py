@@ -214,12 +214,6 @@ def test_ps_says_why_all_runs_of_a_sweep_wait(client):
     assert under_way([sweep, waiting, replace(waiting, id="b2", state="running")]) == [sweep]
 
 
-def test_an_older_platform_is_named(platform, client):
-    platform.tell(replace(SETTINGS, can_launch=False).to_json())
-    with pytest.raises(InfraError, match="too old"):
-        client.sweep(["echo", "{n}"], {"n": [1]}, PLAIN)
-
-
 @pytest.mark.parametrize(
     ("every", "zone", "deadline"),
     [("", "", None), ("3am", "", None), ("61 * * * *", "", None), ("0 0 30 2 *", "", None), ("@daily", "Mars", None),

@@ -6,7 +6,6 @@ import json
 import os
 import time
 from concurrent.futures import Future
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -78,19 +77,29 @@ def test_the_folder_of_a_killed_agent_is_saved_once_its_program_has_ended(pod, n
     assert "outputs/a.partial" in stored(store).entries and store[f"{ARTIFACTS}/logs/pod/000000.log"] == b"last words"
 
 
-@pytest.mark.parametrize("platform_is", ["present", "of 0.4", "upgraded under a pod of 0.4"])
 @pytest.mark.parametrize(("error", "why"), [(FULL, "is full"), (AWAY, "does not answer")])
-def test_files_wait_on_the_node_until_the_store_takes_them(new_pod, store, error, why, platform_is):
-    pod = new_pod(folder_stays=platform_is == "present")
+def test_files_wait_on_the_node_until_the_store_takes_them(pod, new_pod, store, error, why):
     store.fail(error, "PUT")
     pod.write({"outputs/a": "1"})
     pod.wait(16)
     pod.write({"outputs/b": "2"})
     assert why in pod.finish() and why in pod.said[0] and why in pod.reported[0]
-    if platform_is.startswith("upgraded"):
-        pod.spool.set_origin(replace(pod.spool.origin, generation=1_790_000_000))
     pod.spool.end_file.write_text('["FINISHED", 0]')
     pod.spool.close()
+    api = keep(pod.node, store)
+    assert why in api.notes()[0]["why"] and not store.posted
+    store.fail(None)
+    assert not keep(pod.node, store, api) and status(store) == ["FINISHED"]
+    assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
+
+
+@pytest.mark.parametrize("generation", [1_790_000_000, None], ids=["agent of 0.4", "agent of 0.5 on that platform"])
+@pytest.mark.parametrize(("error", "why"), [(FULL, "is full"), (AWAY, "does not answer")])
+def test_a_spool_without_a_folder_waits_until_the_store_takes_it(pod, new_pod, store, error, why, generation):
+    store.fail(error, "PUT")
+    spool = pod.leave_spool_of_0_4({"outputs/a": b"1", "outputs/b": b"2"}, generation)
+    spool.end_file.write_text('["FINISHED", 0]')
+    spool.close()
     api = keep(pod.node, store)
     assert why in api.notes()[0]["why"] and not store.posted
     store.fail(None)
@@ -211,14 +220,10 @@ def test_a_folder_with_a_damaged_origin_is_never_deleted(pod, store):
     assert pod.files() and not stray.exists()
 
 
-def test_a_damaged_pack_of_a_pod_without_a_folder_costs_only_its_own_file(new_pod, store):
-    pod = new_pod(folder_stays=False)
-    store.fail(AWAY)
-    pod.write({"outputs/large": os.urandom(2 * MIB), "outputs/small": "1"})
-    pod.finish()
-    pod.spool.close()
-    max(pod.spool.place.glob("packs/*"), key=os.path.getsize).write_text("")
-    store.fail(None)
+def test_a_damaged_pack_of_a_pod_without_a_folder_costs_only_its_own_file(pod, new_pod, store):
+    spool = pod.leave_spool_of_0_4({"outputs/large": os.urandom(2 * MIB), "outputs/small": b"1"})
+    spool.close()
+    max(spool.place.glob("packs/*"), key=os.path.getsize).write_text("")
     assert read_notes(keep(pod.node, store))[0].is_lost and new_pod().files() == {"outputs/small": "1"}
 
 
@@ -263,14 +268,17 @@ def test_files_that_the_keeper_cannot_read_stay(pod, store):
     assert "cannot read" in keep(pod.node, store).notes()[0]["why"] and pod.files()
 
 
-@pytest.mark.parametrize("folder_stays", [True, False])
-def test_the_files_of_a_node_that_returns_late_are_a_snapshot_that_no_restart_takes(new_pod, store, folder_stays):
-    pod = new_pod(folder_stays=folder_stays)
+@pytest.mark.parametrize("has_folder", [True, False])
+def test_the_files_of_a_node_that_returns_late_are_a_snapshot_that_no_restart_takes(pod, new_pod, store, has_folder):
     store.fail(AWAY)
-    pod.write({"outputs/a": "1"})
-    pod.finish(Ending.INTERRUPTED)
-    pod.spool.end_file.write_text('["KILLED", null]')
-    pod.spool.close()
+    if has_folder:
+        pod.write({"outputs/a": "1"})
+        pod.finish(Ending.INTERRUPTED)
+        spool = pod.spool
+    else:
+        spool = pod.leave_spool_of_0_4({"outputs/a": b"1"})
+    spool.end_file.write_text('["KILLED", null]')
+    spool.close()
     store.fail(None)
     later = new_pod()
     later.write({"outputs/a": "2"})

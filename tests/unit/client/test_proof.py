@@ -26,12 +26,12 @@ def leave_files(monkeypatch, tmp_path):
     for name, value in {**LOGIN, "NODE": "n1"}.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(results_lifecycle, "Api", lambda _: notes)
-    monkeypatch.setattr(results_lifecycle, "CACHE", tmp_path)
+    monkeypatch.setattr(results_lifecycle, "RUNS_FOLDER", tmp_path)
     pod = {"metadata": {"name": "pod", "creationTimestamp": "2027-01-01T00:00:00Z"}}
     job = SimpleNamespace(api=SimpleNamespace(namespace=""), pod_name="pod", rank=0, size=1, pods=lambda: {"pod": pod})
 
     def leave_files(order):
-        keeping = results_lifecycle.Keeping(order, job, None, keeper_saves_home=True)
+        keeping = results_lifecycle.Keeping(order, job, None)
         keeping._obstacle = "MLflow does not answer"
         keeping.leave("FINISHED", 0)
         keeping._spool.close()
@@ -48,7 +48,7 @@ def test_the_spool_has_the_proof_and_the_note_has_neither_that_nor_the_command(l
     job = objects.job(platform.add_ended("python private.py"), platform.settings)
     other, own = (tags_of(run)[PROOF_TAG] for run in platform.mlflow.runs[-2:])
     order = json.loads(job["spec"]["template"]["metadata"]["annotations"][ORDER])
-    spool, notes = leave_files(Order.from_json(json.dumps(order | {"has_node_keeper": True})))
+    spool, notes = leave_files(Order.from_json(json.dumps(order)))
     assert spool.proof == own != other
     assert tracking_with_proof(LOGIN, spool.proof).server.headers == {PROOF_HEADER: own}
     assert spool.origin.run in notes["pod"]

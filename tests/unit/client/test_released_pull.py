@@ -1,4 +1,4 @@
-"""The `pull` of release 0.4, taken from git, gets all of what today's pods store."""
+"""The `pull` of release 0.5, taken from git, gets all of what today's pods store."""
 
 import os
 import subprocess
@@ -14,12 +14,12 @@ from mlops_infra.pod.snapshots.history import History
 # It needs the history, which an exported or shallow checkout lacks.
 pytestmark = pytest.mark.long
 
-RELEASE = "3498d24c"
+RELEASE = "2ac697d4"
 PULL = f"""
 import os
 from pathlib import Path
 from types import SimpleNamespace
-from mlops_infra.client.pull import pull
+from mlops_infra.client.runs.pull import pull
 
 store = SimpleNamespace(entries=lambda path: dict.fromkeys(os.listdir(path)))
 store.download = lambda path: Path(path).read_bytes()

@@ -16,6 +16,7 @@ from mlops_infra.client.runs.runs import run_of
 from mlops_infra.client.serving import endpoint_keys, rollback
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.contract.names import ABOUT
+from mlops_infra.pod.contract.programs_release import PROGRAMS
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving import release, replicas
 from mlops_infra.pod.serving.counts import Counts
@@ -71,6 +72,7 @@ def as_release_0_3_made_it(platform):
     template = platform.kubernetes[DEPLOYMENT]["spec"]["template"]
     env = [{"name": "PORT", "value": "8000"}, {"name": "HEALTH", "value": "/up"}]
     template["spec"]["containers"][1:] = [{"name": "gateway", "env": env, "envFrom": [{"secretRef": {}}]}]
+    del template["metadata"]["labels"][PROGRAMS]
     for name in ("options", "routing", "scale"):
         del template["metadata"]["annotations"][f"mlops/{name}"]
     platform.kubernetes("PATCH", DEPLOYMENT, {})
@@ -241,11 +243,22 @@ def test_omitted_options_are_shown_and_reset_unless_they_are_kept(platform, clie
     assert "--keep" in said[1]
 
 
-def test_an_endpoint_of_release_0_3_keeps_its_options_and_is_not_given_keys_that_it_cannot_check(platform, client):
+def test_the_gateway_of_release_0_3_needs_a_renewal_which_keeps_the_options(platform, client, capsys):
     old = released(platform, client, replace(SHOP, replicas=3), A="1")
     as_release_0_3_made_it(platform)
-    with pytest.raises(InfraError, match="has only one key"):
-        client.add_key("shop", "app")
+    key = client.key("shop")
+    for refused in (
+        lambda: client.add_key("shop", "app"),
+        lambda: client.replace_key("shop", "default"),
+        lambda: client.withdraw_key("shop", "default"),
+        lambda: client.callers("shop"),
+        lambda: client.serve(["server"], EndpointOptions(name="shop", keep=True)),
+    ):
+        with pytest.raises(InfraError, match="gateway of an earlier") as raised:
+            refused()
+        assert raised.value.remedy == "mlops renew shop"
+    assert client.key("shop") == key and mlops(["logs", "shop"]) == 0
+    assert mlops(["renew", "shop"]) == 0, capsys.readouterr().err
     platform.run_pod(client.serve(["server"], EndpointOptions(name="shop", keep=True)))
     options = json.loads(
         platform.kubernetes[DEPLOYMENT]["spec"]["template"]["metadata"]["annotations"]["mlops/options"]
@@ -254,10 +267,22 @@ def test_an_endpoint_of_release_0_3_keeps_its_options_and_is_not_given_keys_that
     assert options == {"replicas": 3, "port": 8000, "health": "/up", "env_names": ["A"], "secrets": ["A"]}
     assert variables_of(platform)["A"] == "1"
     client.add_key("shop", "app")
+    assert client.rollback("shop").version == old.id
+
+
+def test_a_rollback_to_the_gateway_of_release_0_3_loses_no_keys_and_can_be_stopped(platform, client):
+    old = released(platform, client)
+    as_release_0_3_made_it(platform)
+    previous = json.dumps(platform.kubernetes[DEPLOYMENT]["spec"]["template"])
+    assert mlops(["renew", "shop"]) == 0
+    released(platform, client, A="2")
+    platform.kubernetes[DEPLOYMENT]["metadata"]["annotations"]["mlops/previous"] = previous
+    client.add_key("shop", "app")
     with pytest.raises(InfraError, match="would refuse keys of app"):
         client.rollback("shop")
     client.withdraw_key("shop", "app")
     assert client.rollback("shop").version == old.id
+    assert mlops(["stop", "shop", "--yes"]) == 0 and not endpoint_objects(platform)
 
 
 def test_the_life_of_a_callers_key(platform, client):

@@ -3,7 +3,7 @@
 import json
 import os
 import time
-from dataclasses import asdict, replace
+from dataclasses import asdict
 
 import pytest
 from stand_in_platform import SETTINGS
@@ -33,7 +33,6 @@ def _server(platform, monkeypatch):
         return json.dumps(asdict(remove(workspace, body["folders"], body["paths"], body["version"])))
 
     platform.mlflow.server.request = request
-    platform.tell(replace(SETTINGS, keeps_folders=True).to_json())
     monkeypatch.setattr(retention, "site_settings", lambda: SETTINGS)
 
 

@@ -120,7 +120,7 @@ def test_a_colleagues_schedule_keeps_its_id_and_its_pause_and_gets_this_client(p
     assert client.get_schedule("nightly") == replace(before, is_outdated=False)
     new = schedule.order_in(platform.kubernetes["cronjobs/scheduled-nightly"])
     assert new.recipe == replace(recipe, client=new.recipe.client, save_limit=NO_SAVE_LIMIT)
-    assert new.identity == order.identity and new.keeps_folders and new.recipe.client.path in platform.mlflow
+    assert new.identity == order.identity and new.recipe.client.path in platform.mlflow
     assert f"configmaps/{objects.programs()['metadata']['name']}" in platform.kubernetes
 
 

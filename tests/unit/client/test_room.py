@@ -86,7 +86,7 @@ def test_a_new_version_has_to_fit_beside_the_old_one(platform, client):
     assert client.serve(["server"], SHOP, Options(image="debian", cpus=0.35)).kind == "release"
 
 
-def test_on_an_earlier_platform_such_a_run_waits(platform, client):
+def test_such_a_run_waits_while_the_platforms_requests_are_unknown(platform, client):
     board = {"used": json.loads(platform.kubernetes[BOARD]["data"]["json"])["used"]}
     platform.kubernetes[BOARD] = manifest("ConfigMap", "mlops-queue", data={"json": json.dumps(board)})
     assert client.run(["train"], Options(image="debian", cpus=4)).state == "waiting"

@@ -44,13 +44,11 @@ def test_a_run_gets_its_files_and_variables_and_its_results_are_kept(platform, c
     assert platform.mlflow.runs[0]["info"]["status"] == "FINISHED"
 
 
-@pytest.mark.parametrize("keeper_saves_home", [True, False])
-def test_the_home_folder_is_left_only_to_a_keeper_that_saves_it(platform, client, monkeypatch, keeper_saves_home):
+def test_the_home_folder_is_left_to_the_keeper_too(platform, client, monkeypatch):
     monkeypatch.setattr(results_lifecycle, "_STORED_BY_THE_POD", 0)
-    platform.tell(replace(SETTINGS, saves_home=keeper_saves_home).to_json())
     run = start(client, "echo 1 >../model")
     assert platform.run_pod(run) == 0
-    assert client.get(run).state == ("saving" if keeper_saves_home else "finished")
+    assert client.get(run).state == "saving"
 
 
 def test_a_failure_is_diagnosed_and_not_retried(platform, client):
@@ -196,13 +194,6 @@ def test_a_value_of_the_wrong_type_is_refused(given):
 def test_an_argument_of_the_wrong_type_is_refused(client, call):
     with pytest.raises(UsageError):
         call(client)
-
-
-def test_a_platform_of_release_0_3_works_and_is_named_as_older(platform, client):
-    settings = json.loads(SETTINGS.to_json())
-    platform.tell(json.dumps({key: settings[key] for key in settings.keys() - {"format", "has_node_keeper"}}))
-    platform.run_pod(run := start(client, COUNT))
-    assert "upgrade mlops-infra" in client.said[0] and pulled(client, run) == {"steps": "step\n"}
 
 
 def test_a_newer_platform_works_until_its_format_changes(platform, client):

@@ -204,16 +204,9 @@ def test_each_rank_gets_all_files_and_saves_its_own(new_pod, store):
     assert "outputs/weights" not in last_snapshots(store, ARTIFACTS)[1].snapshot.entries
 
 
-@pytest.mark.parametrize("is_of_release_0_3", [False, True])
-def test_a_resumed_run_that_cannot_share_packs_has_its_own_copy(pod, new_pod, store, is_of_release_0_3):
-    if is_of_release_0_3:
-        store[f"{ARTIFACTS}/outputs/last.pt"] = b"whole"
-    else:
-        pod.write({"outputs/last.pt": "whole"})
-        pod.finish()
-    resumed = new_pod(
-        artifacts="2/next/artifacts", earlier=Earlier("a1", ARTIFACTS, "outputs"), folder_stays=is_of_release_0_3
-    )
+def test_a_run_that_resumes_the_plain_files_of_release_0_3_has_its_own_copy(new_pod, store):
+    store[f"{ARTIFACTS}/outputs/last.pt"] = b"whole"
+    resumed = new_pod(artifacts="2/next/artifacts", earlier=Earlier("a1", ARTIFACTS, "outputs"))
     with (resumed.top / "outputs/last.pt").open("w"):
         resumed.wait(20)
     for path in [path for path in store if path.startswith(ARTIFACTS)]:

@@ -27,7 +27,7 @@ def test_storage_needs_no_queue(capsys):
     assert "0 B of its 100 B left" in text and "a1 ada 70 B train" in text and "others) 10 B" in text
 
 
-@pytest.mark.parametrize(("status", "said"), [(404, "too old"), (503, "usage is unavailable"), (0, "does not answer")])
+@pytest.mark.parametrize(("status", "said"), [(503, "usage is unavailable"), (0, "does not answer")])
 def test_gpu_hours_need_no_storage(capsys, status, said):
     show(RequestError("", status, ""), has_queue=True, as_json=True)
     out, err = capsys.readouterr()

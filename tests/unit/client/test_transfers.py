@@ -4,12 +4,11 @@ import itertools
 import json
 import random
 import time
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from stand_in_platform import SETTINGS, stored_recipe
+from stand_in_platform import stored_recipe
 from stand_in_store import AWAY, contents
 from stored_runs import commit
 
@@ -260,10 +259,3 @@ def test_only_a_chosen_save_limit_is_inherited(platform, client, run, save, how)
     assert stored_recipe(platform, client.run(**{how: run.id}))["save_limit"] == NO_SAVE_LIMIT
     limited = ended(platform, client.run(options=Options(save_limit="5G"), **{how: run.id}))
     assert stored_recipe(platform, client.run(**{how: limited.id}))["save_limit"] == 5 * 2**30
-
-
-@pytest.mark.parametrize("keeps_folders", [False, True])
-def test_a_platform_without_lasting_folders_is_named(platform, client, keeps_folders):
-    platform.tell(replace(SETTINGS, keeps_folders=keeps_folders).to_json())
-    client.run(["true"], Options(image="debian"))
-    assert ("grace period" in "".join(client.said)) != keeps_folders

@@ -200,10 +200,6 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 idle_gpus=idle_limit(cluster),
                 mirrored=sorted(cluster.mirrors.registries),
                 endpoint_priority=_ENDPOINT_PRIORITY,
-                has_node_keeper=True,
-                keeps_folders=True,
-                saves_home=True,
-                can_launch=True,
                 has_run_logins=has_run_logins(cluster),
                 bucket=(team or next(iter(cluster.ml.buckets), "")) if cluster.ml.has_object_store else "",
             )

@@ -88,7 +88,7 @@ class Rotate(PlatformChange[Rotation, Rotated]):
             person.note("· adding the new login of served models")
             salts = Salts.parse(admin.state().noted.get(SALTS, "")).with_new(self.team)
             _apply(admin, person, salts)
-            # The gateway of release 0.3 reads its key only at its start.
+            # First, because the restarts may take long.
             kept_keys = self._replace_keys(admin, planned.endpoints) if self.withdraws else ()
             not_restarted = _restart(admin, person, planned.endpoints)
             person.note("· removing the old login")
@@ -96,7 +96,7 @@ class Rotate(PlatformChange[Rotation, Rotated]):
             busy = [account for account in planned.accounts if not Namespace(admin, account.namespace).renew(account)]
             unconfirmed: tuple[str, ...] = ()
             if self.withdraws:
-                unconfirmed = _unconfirmed_keys(admin, planned.endpoints, not_restarted)
+                unconfirmed = _unconfirmed_keys(admin, planned.endpoints)
             else:
                 # Last, so that a rotation that has failed can be repeated.
                 kept_keys = self._replace_keys(admin, planned.endpoints)
@@ -120,16 +120,11 @@ def _apply(admin: StoreAdmin, person: Person, salts: Salts) -> None:
         raise admin.error("its `up` has failed, or was interrupted")
 
 
-def _unconfirmed_keys(
-    admin: StoreAdmin, endpoints: Sequence[Endpoint], not_restarted: Sequence[str]
-) -> tuple[str, ...]:
+def _unconfirmed_keys(admin: StoreAdmin, endpoints: Sequence[Endpoint]) -> tuple[str, ...]:
     """Returns the endpoints whose old keys may still work. A restart does not replace a canary."""
-    unconfirmed = []
-    for endpoint in endpoints:
-        is_restarted = endpoint.is_running and endpoint.full_name not in not_restarted
-        if not Namespace(admin, endpoint.namespace).confirm_keys(endpoint, is_restarted=is_restarted):
-            unconfirmed.append(endpoint.full_name)
-    return tuple(unconfirmed)
+    return tuple(
+        endpoint.full_name for endpoint in endpoints if not Namespace(admin, endpoint.namespace).confirm_keys(endpoint)
+    )
 
 
 def _restart(admin: StoreAdmin, person: Person, endpoints: Sequence[Endpoint]) -> tuple[str, ...]:

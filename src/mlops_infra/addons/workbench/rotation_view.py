@@ -38,8 +38,8 @@ def rotated_text(done: Rotated, style: Style) -> str:
         name = endpoint.name
         if endpoint.full_name in done.kept_keys:
             lines.append(
-                f"{warning} {endpoint.full_name} has the same keys. Withdraw its old ones (`mlops key {name} --list`), "
-                "or release it with today's `mlops`. Then run this again, or use --withdraw-keys."
+                f"{warning} {endpoint.full_name} has the same keys. Withdraw its old ones (`mlops key {name} --list`). "
+                "Then run this again, or use --withdraw-keys."
             )
             continue
         if endpoint.full_name in done.unconfirmed_keys:

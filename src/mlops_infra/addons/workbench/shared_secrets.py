@@ -34,6 +34,7 @@ from mlops_infra.resources.api_ownership import is_applied
 __all__ = ["Account", "Endpoint", "Namespace"]
 
 _RESTARTED = "kubectl.kubernetes.io/restartedAt"
+_REPLICAS = f"{ENDPOINT},app.kubernetes.io/name"
 _PAUSE = 3
 _LONGEST_WAIT_FOR_KEYS = 120
 _LONGEST_WAIT_FOR_ROOM = 180
@@ -44,7 +45,7 @@ _LONGEST_WAIT_FOR_ROOM = 180
 class Endpoint:
     """An endpoint with keys. It has none of its replicas after `mlops stop --keep-keys`.
 
-    `can_keep_old_keys` is false while a caller has two keys already, and for the gateway of release 0.3.
+    `can_keep_old_keys` is false while a caller has two keys already.
     """
 
     namespace: str
@@ -84,7 +85,7 @@ class Namespace:
     name: str
 
     def endpoints(self) -> list[Endpoint]:
-        """Raises InfraError also while one of them is being released, or while a scheduled run has the old login."""
+        """Raises InfraError also during a release or a scheduled run, and for a gateway that reloads no keys."""
         for job in map(Object, self._items("jobs", "-l", STARTS)):
             if is_unfinished(job):
                 name = job.labels[STARTS]
@@ -100,14 +101,21 @@ class Namespace:
             Object(deployment).name: deployment["spec"]["template"]
             for deployment in self._items("deployments", "-l", ENDPOINT)
         }
+        replicas = [pod for pod in map(dict, self._items("pods", "-l", _REPLICAS)) if not is_leaving(pod)]
+        for pod in (*templates.values(), *replicas):
+            if not has_helper(pod):
+                name = pod["metadata"]["labels"][ENDPOINT]
+                raise InfraError(
+                    f"Nothing was replaced: {self.name}/{name} runs the gateway of an earlier `mlops`",
+                    remedy=f"With a grant for {self.name}, run `mlops renew {name}`, or else `mlops stop {name}`.",
+                )
         found = []
         for secret in self._items("secrets", "-l", ENDPOINT):
             name, entries = Object(secret).name, secret.get("data") or {}
             if name.startswith("serve-"):
-                template = templates.get(name)
                 callers = keys.callers_of(entries)
-                can_keep = not any(map(keys.is_old, entries)) and (template is None or has_helper(template))
-                found.append(Endpoint(self.name, name.removeprefix("serve-"), callers, template is not None, can_keep))
+                can_keep = not any(map(keys.is_old, entries))
+                found.append(Endpoint(self.name, name.removeprefix("serve-"), callers, name in templates, can_keep))
         return found
 
     def replace_keys(self, endpoint: Endpoint, *, keeps_old: bool) -> None:
@@ -124,16 +132,15 @@ class Namespace:
             "-n", self.name, "annotate", "--overwrite", "pods", "-l", selector, f"mlops/keys={time.time()}"
         )
 
-    def confirm_keys(self, endpoint: Endpoint, *, is_restarted: bool) -> bool:
+    def confirm_keys(self, endpoint: Endpoint) -> bool:
         """Waits until all replicas and canaries have the Secret's keys. Returns False if one does not confirm that."""
         name = f"serve-{endpoint.name}"
         for _ in attempts(_LONGEST_WAIT_FOR_KEYS, _PAUSE):
             wanted = keys.fingerprint_of_secret(self._named("secrets", name)["data"])
             pods = [dict(pod) for pod in self._items("pods", "-l", endpoint.selector)]
             running = [pod for pod in pods if pod["status"].get("phase") == "Running" and not is_leaving(pod)]
-            # The gateway of release 0.3 reads its key only at its start, and cannot be asked.
-            silent = [Object(pod).name for pod in running if not has_helper(pod)]
-            if not all(is_restarted and pod.startswith(name) for pod in silent):
+            # A rollback may have brought back a gateway that cannot be asked.
+            if not all(map(has_helper, running)):
                 return False
             if all(self._has_loaded(Object(pod).name, wanted) for pod in running if keys.are_mounted_in(pod)):
                 return True

@@ -166,7 +166,7 @@ def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
 
 
 def _beside(kubeconfig: Path) -> dict[str, Any]:
-    """Returns the logins of a grant of an earlier release, which has them only in FILE.env."""
+    """Returns the logins of a grant that has them only in FILE.env."""
     path = kubeconfig.with_name(f"{kubeconfig.name}.env")
     lines = _read(path).splitlines() if path.exists() else ()
     found = dict(shlex.split(line)[1].split("=", 1) for line in lines if line.startswith("export "))

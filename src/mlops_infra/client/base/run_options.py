@@ -10,11 +10,13 @@ from pathlib import PurePosixPath
 from types import UnionType
 from typing import Any, Literal, get_args
 
+from mlops_infra.common.durations import parse_duration
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT
 from mlops_infra.pod.contract.recipe import Recipe
 
 Priority = Literal["low", "normal", "high"]
+_LONGEST_DURATION = 10**6 * 86400
 _VARIABLE = re.compile(r"[A-Za-z_]\w*", re.ASCII)
 _TAKEN = "/work /cache /shared /opt/mlops /tmp /etc /dev /proc /sys /usr /bin /sbin /lib /lib64 /run /var/run"
 """The folders of a pod that cannot have a data set."""
@@ -204,11 +206,8 @@ def is_run_name(text: str) -> bool:
 
 def seconds_of(text: str, option: str) -> int:
     """Returns the seconds of a time span such as `1h30m`. Raises UsageError."""
-    units = {"s": 1, "m": 60, "h": 3600, "d": 86400}
-    seconds = 0
-    if re.fullmatch(r"([0-9]{1,6}[smhd])+", str(text)):
-        seconds = sum(int(number) * units[unit] for number, unit in re.findall(r"(\d+)(\w)", text))
-    if not seconds:
+    seconds = parse_duration(str(text))
+    if not seconds or seconds > _LONGEST_DURATION:
         raise UsageError(f"{option} {text} is not a duration", remedy="Write it as 30s, 90m, 12h or 2d.")
     return seconds
 

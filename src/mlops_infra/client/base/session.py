@@ -31,6 +31,7 @@ from mlops_infra.pod.contract.names import SETTINGS_FILE, SETTINGS_MAP
 from mlops_infra.pod.contract.settings import Settings
 
 UPGRADE = "Ask your administrator for the wheel from `mlops-infra access client`, then run: uv tool install WHEEL"
+UPGRADE_PLATFORM = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
 _REFUSED_BY_POLICY = re.compile(r"ValidatingAdmissionPolicy 'mlops-infra-\S+' with binding \S+ denied request: (.+)")
 _Result = TypeVar("_Result")
 
@@ -65,6 +66,11 @@ class Session:
     def settings(self) -> Settings:
         """What `up` has stored for this namespace."""
         return _settings_in(self._settings_map)
+
+    def refuse_old_platform(self) -> None:
+        """Raises InfraError unless the platform has all that this `mlops` and its pods need."""
+        if self.settings.is_outdated:
+            raise InfraError("The platform is older than your `mlops`", remedy=UPGRADE_PLATFORM)
 
     @property
     def is_compact(self) -> bool:

@@ -8,7 +8,7 @@ from typing import Any
 from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.session import Session
 from mlops_infra.common.json_types import Json
-from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.errors import UnreachableError
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.store_room import USAGE_ROUTE
 
@@ -44,12 +44,10 @@ class Storage:
 
 @explaining()
 def storage_of(session: Session) -> Storage:
+    session.refuse_old_platform()
     try:
         answer = session.tracking.server.call("GET", USAGE_ROUTE)
     except RequestError as error:
-        if error.status in (403, 404):
-            remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
-            raise InfraError("This platform is too old to report storage usage", remedy=remedy) from None
         if error.status == 503:
             remedy = "Try again in a minute, or ask your administrator to run `mlops-infra doctor`."
             raise UnreachableError(f"Storage usage is unavailable: {error.message}", remedy=remedy) from None
@@ -59,5 +57,5 @@ def storage_of(session: Session) -> Storage:
 
 
 def _known(kind: Any, values: Json) -> Json:
-    """Leaves out what a later release has added, and what an earlier one lacks."""
+    """Leaves out what a later release has added."""
     return {field.name: values[field.name] for field in fields(kind) if field.name in values}

@@ -28,6 +28,7 @@ def renew(
     """
     if replace and not names:
         raise UsageError("--replace needs the names of the endpoints that may pause")
+    from mlops_infra.client.base.session import UPGRADE_PLATFORM
     from mlops_infra.client.runs.schedules import list_schedules, renew_schedule
     from mlops_infra.client.serving.endpoints import list_endpoints
     from mlops_infra.client.serving.renewal import renew_endpoint
@@ -45,6 +46,11 @@ def renew(
         _confirm(screen, ", ".join(chosen))
     exit_code = 0
     for name in chosen:
+        if name in schedules and session.settings.is_outdated:
+            # Its next run would fail, or lose files. An endpoint whose new replicas fail gets its programs back.
+            screen.say(f"{name} keeps its programs while the platform is older than your `mlops`. {UPGRADE_PLATFORM}")
+            states[name] = "postponed"
+            continue
         try:
             if name in schedules:
                 renew_schedule(session, name)

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from mlops_infra.client.base.log_decoder import LogDecoder
+from mlops_infra.common.durations import age_text
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.terminal.console import is_terminal, style_for, table, width, write, write_json, write_output
 
@@ -256,8 +257,4 @@ def _short(text: str, most: int = 40) -> str:
 
 
 def _age(stamp: str) -> str:
-    seconds = max(int((datetime.now(UTC) - datetime.fromisoformat(stamp)).total_seconds()), 0)
-    for size, unit in ((86400, "d"), (3600, "h"), (60, "m")):
-        if seconds >= 2 * size:
-            return f"{seconds // size}{unit}"
-    return f"{seconds}s"
+    return age_text((datetime.now(UTC) - datetime.fromisoformat(stamp)).total_seconds(), compact=True)

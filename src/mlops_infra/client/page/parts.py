@@ -89,7 +89,7 @@ class Parts:
 
     def queue(self) -> Reading:
         def read() -> Json:
-            # If Kueue's sidecar has stopped, its last queue can still be read. That of earlier releases has no time.
+            # If Kueue's sidecar has stopped, its last queue can still be read.
             published = self._session.published("mlops-queue").get("time")
             is_silent = published is not None and time.time() - published > load.FRESH_SECONDS
             return gpu_queue(self._session, self._jobs()) | {"silent_since": published if is_silent else None}

@@ -163,7 +163,7 @@ class _Transfer:
         return {name: entry for name, entry in self.entries.items() if name not in self.unchanged}
 
     def _download_plain_files(self) -> None:
-        """Downloads files of release 0.3. They have no digests, so none counts as being here already."""
+        """Downloads files that are in no snapshot. They have no digests, so none counts as being here already."""
 
         def download(name: str) -> None:
             self.session.tracking.download(f"{self.kept.run.artifacts}/outputs/{stored_name(name)}", self.staged / name)

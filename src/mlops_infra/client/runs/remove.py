@@ -51,7 +51,6 @@ class Removal:
         self.run = run
         self._session = session
         self._paths = [_plain(path, run) for path in paths]
-        refuse_old_platform(session, "`mlops rm`")
         self._runs = [run]
         if run.kind == "sweep":
             below = runs_tagged(session.tracking, PARENT_TAG, run.id)
@@ -93,12 +92,6 @@ class Removal:
             example = next(iter(self._runs), self.run).id
             raise InfraError(f"{brief}: {answer.problem}", remedy=f"To see its files: mlops pull {example} --list")
         return answer
-
-
-def refuse_old_platform(session: Session, what: str) -> None:
-    if not session.settings.keeps_folders:
-        remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
-        raise InfraError(f"This platform is too old for {what}", remedy=remedy)
 
 
 def _plain(path: str, run: Run) -> str:

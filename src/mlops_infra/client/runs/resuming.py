@@ -25,7 +25,7 @@ def with_limit_tag(recipe: Recipe) -> Recipe:
 
 
 def without_default_limit(recipe: Recipe) -> Recipe:
-    """Returns a stored recipe without the save limit that release 0.4 gave to every run."""
+    """Returns a stored recipe without the save limit that was only a default, and not its user's choice."""
     if recipe.save_limit == _FORMER_DEFAULT_LIMIT and _LIMIT_TAG not in recipe.tags:
         return replace(recipe, save_limit=NO_SAVE_LIMIT)
     return recipe

@@ -49,7 +49,7 @@ def _reading(run: Run) -> Iterator[None]:
 
 @dataclass(frozen=True)
 class Kept:
-    """One snapshot of a run, with the part of each copy. A run of release 0.3 has none."""
+    """One snapshot of a run, with the part of each copy. A run with plain files has none."""
 
     run: Run
     saved: list[Saved]

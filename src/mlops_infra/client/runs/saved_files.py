@@ -76,7 +76,7 @@ def chosen_entries(session: Session, kept: Kept, paths: Sequence[str]) -> dict[s
     if kept.saved:
         entries = {name: stored.entry for name, stored in kept.entries.items()}
     else:
-        # Release 0.3 has stored each file by itself, without its mode and time.
+        # Plain files are stored one by one, without their modes and times.
         sizes = session.tracking.files(f"{run.artifacts}/outputs")
         entries = {own_name(name): Entry(FILE, 0, 0, (Piece("", 0, size),)) for name, size in sizes.items()}
     if not paths:

@@ -177,9 +177,7 @@ def renew_schedule(session: Session, name: str) -> None:
         client = archive.description(order.identity.experiment_id, recipe.client.mlflow_url)
         archive.store(session.tracking, client.path)
         recipe = replace(recipe, client=client)
-    order = replace(
-        order, recipe=recipe, has_node_keeper=settings.has_node_keeper, keeps_folders=settings.keeps_folders
-    )
+    order = replace(order, recipe=recipe)
     step = {"op": "replace", "path": "/spec/jobTemplate", "value": job_template(order, settings)}
     session.api("PATCH", f"cronjobs/{cron_job_name(name)}", [unchanged_since(cron_job), step])
 

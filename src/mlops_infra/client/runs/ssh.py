@@ -9,7 +9,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -20,6 +19,7 @@ from mlops_infra.client.base.login import NEW_GRANT, home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.pod_access import may_use, refuse_ended, refuse_without_program
 from mlops_infra.client.runs.runs import Run, find_run, own_jobs, run_of, with_reasons
+from mlops_infra.common.files import write_atomically
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.jobs import ID, RANK, is_leaving, state_of
@@ -146,6 +146,4 @@ def include(config: Path, folder: Path) -> None:
 
 def _replace(file: Path, content: bytes) -> None:
     """Replaces a file with one that has the mode 0600, because ssh refuses one that others can write."""
-    with tempfile.NamedTemporaryFile(prefix=".mlops-", dir=file.parent, delete=False) as staged:
-        staged.write(content)
-    Path(staged.name).replace(file)
+    write_atomically(file, content, 0o600)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import secrets
-import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -21,7 +20,7 @@ from mlops_infra.client.project.code import Code
 from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
 from mlops_infra.client.runs.images import digest_of
 from mlops_infra.client.runs.inside import ClientArchive, works_with
-from mlops_infra.client.runs.remove import check_not_removed, refuse_old_platform
+from mlops_infra.client.runs.remove import check_not_removed
 from mlops_infra.client.runs.resuming import starting_point, wait_for_last_files, with_limit_tag, without_default_limit
 from mlops_infra.client.runs.run_logins import expiry_warning, login_for
 from mlops_infra.client.runs.runs import (
@@ -33,6 +32,7 @@ from mlops_infra.client.runs.runs import (
 from mlops_infra.client.runs.schedules import store_programs
 from mlops_infra.common.image_name import is_pinned
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.waiting import tries
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.full_disks import with_room
 from mlops_infra.kube.node import Node
@@ -55,17 +55,6 @@ from mlops_infra.pod.jobs.schedule import cron_job
 from mlops_infra.pod.jobs.trials import Trial, read_trials, with_values
 from mlops_infra.pod.jobs.variables import secret_entries, stored_text
 from mlops_infra.pod.node_cache.source import Source
-
-_NO_LASTING_FOLDERS = (
-    "this platform is older than your `mlops`: a stopped or evicted run has to copy its last files within its grace "
-    "period, so a checkpoint of many GiB may be lost. Ask your administrator to upgrade mlops-infra, and to run "
-    "`mlops-infra up`."
-)
-_OLDER_PLATFORM = (
-    "this platform is older than your `mlops`: MLflow's page does not show a run's files, and they cannot wait on a "
-    "node while the object store is unavailable. Ask your administrator to upgrade mlops-infra, and to run "
-    "`mlops-infra up`."
-)
 
 
 def recipe_of(session: Session, run: Run) -> Recipe:
@@ -100,6 +89,9 @@ class Submission:
     """The command of new code before its values were concealed."""
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
+
+    def __post_init__(self) -> None:
+        self.session.refuse_old_platform()
 
     def add_client(self) -> None:
         """Lets `mlops` work inside the run. Raises UsageError where it cannot."""
@@ -229,11 +221,6 @@ class Submission:
         job = self._job(Identity(self.id, self.session.login.person), rollout)
         if self.recipe.priority != "normal":
             refuse_without_queue(self.session, "--priority orders the queue")
-        if (self.client or self.recipe.launches) and not self.session.settings.can_launch:
-            remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
-            raise InfraError("This platform is too old for schedules, sweeps and `mlops` inside a run", remedy=remedy)
-        if self.recipe.timetable and self.recipe.timetable.keep_last:
-            refuse_old_platform(self.session, "--keep-last")
         if earlier := self.recipe.resumes:
             # `--again` starts from the same files as the run that it repeats.
             check_not_removed(self.session, earlier.id, earlier.artifacts, lambda _: None)
@@ -290,7 +277,8 @@ class Submission:
         self.recipe = with_credentials_tag(self.session, with_limit_tag(self.recipe))
         self.draft(rollout)
         if self.recipe.has_program or self.recipe.sweep:
-            self._warn_of_what_keeps_it_from_saving()
+            if warning := expiry_warning(self.session, self.recipe):
+                self.say(warning)
             self.pin_image(RUN_ACCOUNT)
         with ThreadPoolExecutor() as pool:
             uploads = [pool.submit(store_programs, self.session)]
@@ -322,16 +310,7 @@ class Submission:
                     tracking.end(identity.result().run, "KILLED")
                 raise
 
-    def _warn_of_what_keeps_it_from_saving(self) -> None:
-        if not self.session.settings.has_node_keeper:
-            self.say(_OLDER_PLATFORM)
-        elif not self.session.settings.keeps_folders:
-            self.say(_NO_LASTING_FOLDERS)
-        if warning := expiry_warning(self.session, self.recipe):
-            self.say(warning)
-
     def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
-        settings = self.session.settings
         recipe = self.recipe
         if not recipe.cpus and not rollout and self.session.is_compact:
             # The runs of a sweep or a schedule inherit this from the order.
@@ -339,9 +318,7 @@ class Submission:
         return Order(
             recipe=recipe,
             identity=identity,
-            cache_size=settings.cache_size,
-            has_node_keeper=settings.has_node_keeper,
-            keeps_folders=settings.keeps_folders,
+            cache_size=self.session.settings.cache_size,
             rollout=rollout,
             placement=self._placement,
         )
@@ -395,9 +372,10 @@ class Submission:
     def _post_job(self, job: Json) -> Json:
         """Sends the Job, and repeats that: the queue's webhooks may time out when many come at once."""
         with suppress(ExistsError):
-            for pause in (1, 2, 4, 8):
-                with suppress(UnreachableError):
+            for is_last in tries((1, 2, 4, 8)):
+                try:
                     return dict(self.session.api("POST", "jobs", job))
-                time.sleep(pause)
-            return dict(self.session.api("POST", "jobs", job))
+                except UnreachableError:
+                    if is_last:
+                        raise
         return dict(self.session.api("GET", f"jobs/{job['metadata']['name']}"))

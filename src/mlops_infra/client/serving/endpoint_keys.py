@@ -10,11 +10,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from mlops_infra.client.base.session import ExistsError, Session
-from mlops_infra.client.serving.endpoints import keys_secret
+from mlops_infra.client.serving.endpoints import keys_secret, refuse_old_gateway
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract import keys
-from mlops_infra.pod.contract.endpoints import ENDPOINT, has_helper
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.contract.jobs import conditions, is_leaving
 from mlops_infra.pod.contract.names import METRICS_PORT
 from mlops_infra.pod.jobs.objects import manifest
@@ -50,6 +51,7 @@ class Keys:
 
     def callers(self) -> list[Caller]:
         entries = self._secret()["data"]
+        refuse_old_gateway(self._session, self._endpoint)
         wanted = keys.fingerprint_of_secret(entries)
         if behind := self._replicas_without(wanted, also_unready=True):
             self._say(f"warning: {behind[0]} has not confirmed these keys, and may still accept a withdrawn one")
@@ -119,13 +121,8 @@ class Keys:
         return [pod for pod in self._pods() if not is_leaving(pod)]
 
     def _change(self, secret: Json, changes: Mapping[str, str | None]) -> None:
+        refuse_old_gateway(self._session, self._endpoint)
         deployment = self._session.api("GET", f"deployments/serve-{self._endpoint}")
-        replicas = self._replicas()
-        if not all(map(has_helper, [*replicas, deployment["spec"]["template"]] if deployment else replicas)):
-            raise InfraError(
-                f"{self._endpoint} runs with the gateway of an earlier `mlops`, which has only one key",
-                remedy="Release it again, with the same model or command: mlops serve --keep …",
-            )
         data = {entry: key and _encoded(key) for entry, key in changes.items()}
         # With its version the API refuses the change if somebody else has made one meanwhile.
         unchanged = {"resourceVersion": secret["metadata"]["resourceVersion"]}
@@ -138,9 +135,8 @@ class Keys:
         self._wait_for_replicas(withdraws=None in changes.values())
 
     def _wait_for_replicas(self, *, withdraws: bool) -> None:
-        began = time.monotonic()
         told = set[tuple[str, str]]()
-        while True:
+        for _ in attempts(_LONGEST_WAIT, 0.3):
             wanted = keys.fingerprint_of_secret(self._secret()["data"])
             for pod in filter(keys.are_mounted_in, self._replicas()):
                 name = pod["metadata"]["name"]
@@ -152,13 +148,12 @@ class Keys:
             behind = self._replicas_without(wanted, also_unready=withdraws)
             if not behind:
                 break
-            if time.monotonic() - began > _LONGEST_WAIT:
-                effect = "may still accept the withdrawn key" if withdraws else "may refuse the new key"
-                raise InfraError(
-                    f"The change is stored, but the replica {behind[0]} has not confirmed it, and {effect}",
-                    remedy=f"If its node is down, it is replaced. To check again: mlops key {self._endpoint} --list",
-                )
-            time.sleep(0.3)
+        else:
+            effect = "may still accept the withdrawn key" if withdraws else "may refuse the new key"
+            raise InfraError(
+                f"The change is stored, but the replica {behind[0]} has not confirmed it, and {effect}",
+                remedy=f"If its node is down, it is replaced. To check again: mlops key {self._endpoint} --list",
+            )
         if withdraws and any(map(is_leaving, self._pods())):
             # A terminating replica keeps its keys, and gets requests until the ingress controllers have dropped it.
             time.sleep(INGRESS_DELAY)

@@ -12,7 +12,7 @@ from mlops_infra.client.serving.endpoints import endpoint_named
 from mlops_infra.client.serving.unready import program_status
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.contract.endpoints import ENDPOINT, has_helper
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.serving.health import RESTARTED
 from mlops_infra.pod.serving.switching import VERSION
 
@@ -71,7 +71,7 @@ class ReplicaLogs:
         for pod in pods:
             name = pod["metadata"]["name"]
             sources.append((name, "fetch" if pod["status"]["phase"] == "Pending" else "program"))
-            if program_status(pod).get("restartCount") and has_helper(pod):
+            if program_status(pod).get("restartCount"):
                 sources.append((name, "helper"))
         return sources
 

@@ -10,7 +10,8 @@ from mlops_infra.client.runs.runs import Run, run_of, stop, wait_until_saved
 from mlops_infra.client.serving.serving_objects import subdomain
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES
+from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper
+from mlops_infra.pod.contract.jobs import is_leaving
 from mlops_infra.pod.contract.programs_release import is_endpoint_outdated
 from mlops_infra.pod.serving.switching import (
     STORED,
@@ -58,6 +59,15 @@ def keys_secret(session: Session, name: str) -> Json | None:
     if secret is None or ENDPOINT not in secret["metadata"].get("labels", {}):
         return None
     return secret
+
+
+def refuse_old_gateway(session: Session, name: str) -> None:
+    """Raises InfraError if a replica has, or would get, a gateway that reloads no keys and reports no counts."""
+    selector = f"{ENDPOINT}={name}"
+    templates = [deployment["spec"]["template"] for deployment in session.items("deployments", selector)]
+    replicas = [pod for pod in session.items("pods", selector) if not is_leaving(pod)]
+    if not all(map(has_helper, [*templates, *replicas])):
+        raise InfraError(f"{name} runs the gateway of an earlier `mlops`", remedy=f"mlops renew {name}")
 
 
 def remove(session: Session, name: str, *, keep_keys: bool = False) -> None:

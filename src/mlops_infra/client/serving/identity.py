@@ -14,7 +14,7 @@ from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.serving.content import digest_of_values
 
 _HIDES_VALUES = "mlops/hides-values"
-"""The annotation of the pods of an endpoint whose digests let nobody try values of credentials, unlike those of 0.5."""
+"""The annotation of the pods of an endpoint whose digests let nobody try values of credentials."""
 _OF_RECIPE = ("command", "model", "folder", "python", "image", "data", "env", "weights")
 _OF_RESOURCES = ("gpus", "gpu_type", "cpus", "memory")
 _OF_THE_RELEASE = (

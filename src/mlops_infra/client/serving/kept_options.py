@@ -72,8 +72,8 @@ class Earlier:
         self._problem: Exception | None = None
         text = self._template["metadata"]["annotations"].get(OPTIONS)
         self.is_complete = bool(text)
-        """Release 0.3 has left no trace of --python, --canary and --start-timeout."""
-        self.values: Json = json.loads(text) if text else self._of_release_0_3()
+        """Without the annotation, --python, --canary and --start-timeout are unknown."""
+        self.values: Json = json.loads(text) if text else self._read_from_objects()
         if names := self.values.pop(_ENV_NAMES, None):
             self._restore_env(names)
 
@@ -137,8 +137,8 @@ class Earlier:
         else:
             yield f"{option} from {old or 'the default'} to {new or 'the default'}"
 
-    def _of_release_0_3(self) -> Json:
-        """That release has stored no options, so they are read from its objects and from its recipe in MLflow."""
+    def _read_from_objects(self) -> Json:
+        """Returns the options of a version without the annotation, from its objects and its recipe in MLflow."""
         session, gateway = self._session, self._template["spec"]["containers"][1]
         told = {variable["name"]: variable.get("value", "") for variable in gateway["env"]}
         is_model = self._template["metadata"]["annotations"][SERVES].startswith("models:")

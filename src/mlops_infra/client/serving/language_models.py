@@ -148,7 +148,7 @@ def engine_for(  # noqa: PLR0917
 
 
 def _has_chosen_options(template: Json) -> bool:
-    """Whether a version is a language model whose settings were read. Those of release 0.4 never were."""
+    """Whether a version is a language model whose settings were read."""
     annotations = template["metadata"]["annotations"]
     variables = {variable["name"] for variable in template["spec"]["containers"][0].get("env", ())}
     return CONTENT in annotations and is_language_model([annotations[SERVES]]) and _UNREAD not in variables

@@ -150,7 +150,7 @@ def _read_in_s3(source: Source, listed: Mapping[str, Entry], path: str) -> Gener
 def _copies(session: Session) -> str:
     """Returns the address of the folder with the copies of all models."""
     if not (bucket := session.settings.bucket):
-        remedy = "Ask your administrator to upgrade mlops-infra, and for a bucket in `ml.buckets`."
+        remedy = "Ask your administrator for a bucket in `ml.buckets`."
         raise InfraError("The platform names no bucket for the weights of models", remedy=remedy)
     return f"s3://{bucket}/mlops-models"
 

@@ -22,7 +22,7 @@ from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.runs.schedules import find_schedule
 from mlops_infra.client.runs.submit import Submission
 from mlops_infra.client.serving.endpoint_keys import Keys
-from mlops_infra.client.serving.endpoints import NAME, releases_under_way, url_of
+from mlops_infra.client.serving.endpoints import NAME, refuse_old_gateway, releases_under_way, url_of
 from mlops_infra.client.serving.gateway import Program
 from mlops_infra.client.serving.identity import with_digests
 from mlops_infra.client.serving.kept_options import Earlier, entries_for_keeping, lasting, without_env
@@ -38,7 +38,7 @@ from mlops_infra.client.serving.language_models import (
 from mlops_infra.client.serving.model_files import model_files, name_in
 from mlops_infra.client.serving.model_names import with_names
 from mlops_infra.client.serving.served_model import MODEL_PORT, model_recipe
-from mlops_infra.client.serving.serving_objects import Serving, Version, gateway_image, rollout_of
+from mlops_infra.client.serving.serving_objects import Serving, Version, rollout_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
@@ -112,9 +112,8 @@ class NewVersion:
         if has_one_node and not (running and endpoint.keep):
             endpoint = replace(endpoint, replicas=endpoint.replicas or 1)
         if running:
+            refuse_old_gateway(session, name)
             earlier = Earlier(session, running)
-            if endpoint.keep and not earlier.is_complete:
-                say("the old version is from an earlier `mlops`: --python, --canary and --start-timeout are not kept")
             if endpoint.keep:
                 kept_secrets = {key: text for key, text in earlier.secrets().items() if key not in options.secrets}
                 endpoint, options = earlier.kept(endpoint, options, is_model=not is_own)
@@ -187,11 +186,6 @@ class NewVersion:
         self.plan()
         if self.serving.options.get("image"):
             submission.pin_image(_ACCOUNT_OF_REPLICAS)
-        if not session.settings.gateway_image:
-            submission.say(
-                f"this platform is older than your `mlops`: its nodes have to pull {gateway_image(session.settings)}. "
-                "If they cannot, ask your administrator to upgrade mlops-infra."
-            )
         if self.serving.replaces:
             submission.say(f"{self.serving.name} will not answer between the old version's end and the new one's start")
         # Not among the artifacts of the run, which somebody may delete.

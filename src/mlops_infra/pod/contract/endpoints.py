@@ -30,7 +30,7 @@ LONGEST_WAIT = 600
 
 
 def has_helper(pod: Json) -> bool:
-    """Whether a pod or a pod template has today's gateway, and not that of release 0.3."""
+    """Whether a pod or a pod template has the container that reloads its gateway's keys and reports its counts."""
     return any(container["name"] == "helper" for container in pod["spec"]["containers"])
 
 

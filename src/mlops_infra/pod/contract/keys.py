@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from mlops_infra.common.json_types import Json
 
 DEFAULT_CALLER, DEFAULT_ENTRY = "default", "KEY"
-"""The caller that each endpoint has, and the entry with its key. Without it a gateway of release 0.3 admits all."""
+"""The caller that each endpoint has, and the entry with its key. Without it a gateway without a helper admits all."""
 OLD = "old"
 
 
@@ -53,5 +53,5 @@ def fingerprint_of_secret(data: Mapping[str, str]) -> str:
 
 
 def are_mounted_in(pod: Json) -> bool:
-    """Whether a pod or a pod template has the keys as files. It has not if it is public, or of release 0.3."""
+    """Whether a pod or a pod template has the keys as files. It has not if it is public, or has no helper."""
     return any(volume["name"] == "keys" for volume in pod["spec"]["volumes"])

@@ -13,7 +13,7 @@ from mlops_infra.pod.contract.names import NOTES_MAP
 
 NOTES = f"configmaps/{NOTES_MAP}"
 _FAR_FUTURE = 4102444800
-"""A stored note says with its field `until` whether the pod has ended. Release 0.5 takes it for a deadline."""
+"""A stored note says with its field `until` whether the pod has ended. Some readers take it for a deadline."""
 _SILENT = 300
 STORE_IS_FULL = "the object store is full"
 QUOTA_IS_USED_UP = "the team's storage is full"
@@ -87,7 +87,7 @@ class Note:
 
 
 def read_notes(api: Callable[..., Any]) -> list[Note]:
-    """Returns the notes of a namespace. A platform of an earlier release has none."""
+    """Returns the notes of a namespace."""
     notes = []
     for text in (api("GET", NOTES) or {}).get("data", {}).values():
         # Any operator can write here, and one odd value must not hide the others.

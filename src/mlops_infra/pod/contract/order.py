@@ -151,15 +151,8 @@ class Order:
     recipe: Recipe
     identity: Identity
     cache_size: int
-    has_node_keeper: bool = False
-    keeps_folders: bool = False
     rollout: Rollout | None = None
     placement: Gpus = field(default_factory=Gpus)
-
-    @property
-    def has_lasting_folder(self) -> bool:
-        """Whether its pods' /work and /tmp stay on their nodes until the files are saved."""
-        return self.keeps_folders and self.recipe.has_program
 
     @property
     def job_name(self) -> str:
@@ -170,8 +163,8 @@ class Order:
         if self.rollout:
             values |= asdict(self.rollout)
         values["placement"] = asdict(self.placement)
-        values["keeps_folders"] = self.keeps_folders
-        return json.dumps(values | {"cache_size": self.cache_size, "has_node_keeper": self.has_node_keeper})
+        values["cache_size"] = self.cache_size
+        return json.dumps(values)
 
     @classmethod
     def from_json(cls, text: str) -> Order:
@@ -181,8 +174,6 @@ class Order:
             recipe=recipe_among(values),
             identity=Identity(**known_fields(values, Identity)),
             cache_size=values["cache_size"],
-            has_node_keeper=values.get("has_node_keeper", False),
-            keeps_folders=values.get("keeps_folders", False),
             rollout=Rollout(**known_fields(values, Rollout)) if "serving" in values else None,
             placement=Gpus(**known_fields(values.get("placement", {}), Gpus)),
         )

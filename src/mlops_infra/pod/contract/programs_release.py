@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 PROGRAMS = "mlops/programs"
-"""The label of a pod with that release. Releases 0.3 and 0.4 did not write it."""
+"""The label of a pod with that release. A pod without it counts as older than all others."""
 RELEASE = "0.6.0"
 """The release of these programs. Between two releases it is the coming one."""
 RENEWING = "mlops/renewing"

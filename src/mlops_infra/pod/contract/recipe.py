@@ -17,7 +17,7 @@ _OF_A_STORE = re.compile(
 WITH_PROGRAM = ("run", "notebook")
 """The kinds of runs whose pods have a program, and so save files."""
 NO_SAVE_LIMIT = 2**53
-"""The `save_limit` of a run without one. It is a number, because release 0.4 can resume such a run."""
+"""The `save_limit` of a run without one."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,7 +60,7 @@ class Needs:
 
 @dataclass(frozen=True)
 class Earlier:
-    """The run that `--resume` names. `saved` is the folder that it has kept, if it is one of release 0.3."""
+    """The run that `--resume` names. `saved` is the folder that it has kept, if it has plain files and no snapshot."""
 
     id: str
     artifacts: str
@@ -143,7 +143,7 @@ class Recipe:
     python: str = ""
     """The version in uv's image. It is empty if Python comes from conda."""
     image: str = ""
-    """With the digest that its tag had at the submission. A schedule, and a run of release 0.5 or before, has none."""
+    """With the digest that its tag had at the submission. A schedule has none, and a stored recipe may lack it."""
     gpus: int = 0
     gpu_type: str = ""
     """Such as `h100`, `40G` or `shared`."""
@@ -190,10 +190,7 @@ class Recipe:
         return bool(self.client or self.sweep or self.timetable)
 
     def to_json(self) -> str:
-        values = asdict(self)
-        if self.needs and not self.needs.as_of:
-            del values["needs"]["as_of"]  # Release 0.4 refuses a field that it does not know.
-        return json.dumps({"format": FORMAT, **values}, indent=1)
+        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Recipe:

@@ -7,6 +7,11 @@ from dataclasses import asdict, dataclass, field
 
 from mlops_infra.pod.contract.formats import FORMAT, known_fields, read_values
 
+REVISION = 1
+"""What `mlops` and its pods need of a platform. It rises when they cannot work without something that `up` adds."""
+_CONSTANT_FLAGS = {"has_node_keeper": True, "keeps_folders": True, "can_launch": True}
+"""The `mlops` of release 0.5 reads these. It takes a missing one for false, and then saves less safely."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class Settings:
@@ -18,19 +23,15 @@ class Settings:
     cache_size: int
     variables: dict[str, str]
     """What all containers get."""
+    revision: int = REVISION
     team: str = ""
     claims: dict[str, str] = field(default_factory=dict)
     """The folder at which a run's program gets each claim."""
     has_queue: bool = False
     gpu_grace: int = 0
     """The seconds that a pod with GPUs has after SIGTERM, if teams can take GPUs back."""
-    has_node_keeper: bool = False
-    keeps_folders: bool = False
-    """Whether the namespace has RUNS_CLAIM, and MLflow's server knows the packs that runs share."""
     gateway_image: str = ""
     """HAProxy's image."""
-    can_launch: bool = False
-    """Whether the namespace has LAUNCH_ACCOUNT and SCHEDULE_LOGIN."""
     has_run_logins: bool = False
     """Whether a Job with a ticket gets a login of its own."""
     bucket: str = ""
@@ -41,10 +42,13 @@ class Settings:
     """The registries for which the nodes ask a mirror. `_default` stands for all."""
     endpoint_priority: str = ""
     """The priority class with which a kubelet evicts endpoints after runs."""
-    saves_home: bool = False
-    """Whether the node keeper knows the files of a run's home folder."""
     namespaces: list[str] = field(default_factory=list)
     """All namespaces outside the teams, if this is one of them and its grants cannot read those of the teams."""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the platform needs `mlops-infra up` before it can run the programs of this release."""
+        return self.revision < REVISION
 
     @property
     def workspace_namespaces(self) -> list[str]:
@@ -52,9 +56,9 @@ class Settings:
         return self.namespaces or [self.team]
 
     def to_json(self) -> str:
-        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
+        return json.dumps({"format": FORMAT, **asdict(self), **_CONSTANT_FLAGS}, indent=1)
 
     @classmethod
     def from_json(cls, text: str) -> Settings:
         """Passes over the fields of later releases. Raises NewerFormatError."""
-        return cls(**known_fields(read_values(text), cls))
+        return cls(**known_fields({"revision": 0, **read_values(text)}, cls))

@@ -24,7 +24,7 @@ class StoreRoom:
 
     @property
     def refusal(self) -> str:
-        """Why the store has refused an upload. Earlier releases look for "store is full" in it."""
+        """Why the store has refused an upload. Agents look for "store is full" in it."""
         if not self.disk:
             return "The object store is full. Its administrator can see why with `mlops-infra ml status`."
         advice = "`mlops usage` shows what takes the room." if self.deleting_helps else ASK_FOR_ROOM

@@ -106,8 +106,8 @@ class Installation:
         self._make_reachable()
         return Installed(self._variables(), original, shared, packages)
 
-    def _for_release(self, installer: Installer, locked: str, packages: str) -> Base | None:
-        """Returns the stored environment. An older platform gets none, because its `ml collect` would delete it."""
+    def _for_release(self, installer: Installer, locked: str, packages: str) -> Base:
+        """Returns the stored environment."""
         needs = self.needs
         folder = f"{self.order.identity.experiment_id}/versions"
         key = stored_environment.key_of(packages + installer.variant, has_gpus=bool(self.order.recipe.gpus))
@@ -121,8 +121,6 @@ class Installation:
             environment.create(ENVIRONMENT, ["--link-mode=copy"])
         self._install(installer, locked, ENVIRONMENT, "--link-mode=copy")
         self._check_torch(packages)
-        if not self.order.keeps_folders:
-            return None
         if not path:
             self.say("storing its packages for this and later versions, which takes minutes with large ones")
             path = stored_environment.store(self.tracking, folder, key)

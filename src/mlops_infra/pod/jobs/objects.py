@@ -224,7 +224,6 @@ def _pod_of_job(order: Order, settings: Settings) -> Json:
         add_folders(spec, recipe.data, checker=agent, program=program)
         spec["volumes"].append({"name": KILLS_VOLUME, "emptyDir": {}})
         agent["volumeMounts"].append({"name": KILLS_VOLUME, "mountPath": KILLS_FOLDER})
-    if order.has_lasting_folder:
         _keep_folders_on_node(spec)
     if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
         # The queue would otherwise count its GPU hours for the service account that has created it.

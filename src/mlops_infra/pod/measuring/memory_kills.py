@@ -7,12 +7,12 @@ copies the lines about each into a folder of its pod.
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra.common.sizes import size_text
+from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.contract.names import KILLS_FOLDER
 
 FOLDER = Path(KILLS_FOLDER)
@@ -32,11 +32,11 @@ class MemoryKills:
 
     def report(self, count: int | None) -> None:
         """Says what is new. `count` is the cgroup's number of all kills so far, if that is known."""
-        deadline = time.monotonic() + _LONGEST_WAIT
-        self._name_new_ones()
-        while (missing := (count or 0) - len(self._named) - self._unnamed) > 0 and time.monotonic() < deadline:
-            time.sleep(0.1)
+        for _ in attempts(_LONGEST_WAIT, 0.1):
             self._name_new_ones()
+            missing = (count or 0) - len(self._named) - self._unnamed
+            if missing <= 0:
+                break
         if missing > 0:
             self._unnamed += missing
             who = "a process" if missing == 1 else f"{missing} processes"

@@ -73,8 +73,6 @@ class Copier:
         """By path, why a file of the home folder is not copied."""
         self.pack_sizes: dict[str, int] = {}
         self.open: Callable[[str], BinaryIO] = lambda path: open_for_reading(place_of(path, top))
-        self.folder_stays = True
-        """Whether the folder outlasts its pod, so that its last files need no copy in the spool."""
         self.seconds_in_place = 0.0
         """How long this snapshot has read files that are changed in place, which each snapshot does again."""
         self._top = top
@@ -181,11 +179,8 @@ class Copier:
     def _destination(self, size: int, seen: Observation) -> Iterator[Callable[[str, bytes], None]]:
         """Yields what takes the packs. The spool frees the program sooner than the store, but needs room."""
         disk = Disk.of(self._spool.folder)
-        if seen.ending:
-            # Files that go with the pod free their room in a moment.
-            spools = not self.folder_stays and size < disk.free / 2
-        else:
-            spools = size * _COPIES_ON_DISK < disk.room and not disk.needs_pruning
+        # The folder outlasts its pod, so its last files need no copy in the spool.
+        spools = not seen.ending and size * _COPIES_ON_DISK < disk.room and not disk.needs_pruning
         uploads: deque[Future[None]] = deque()
 
         def keep(digest: str, content: bytes) -> None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.snapshots.files import open_for_reading
 
 JOURNALS = ("-wal", "-journal", "-shm")
@@ -45,12 +45,12 @@ def back_up(database: Path, copy: Path, give_way: Callable[[], None]) -> bool:
     `give_way` may raise to end it.
     """
     command = [sys.executable, "-I", "-S", "-c", _BACKUP, f"{database.as_uri()}?mode=ro", str(copy)]
-    deadline = time.monotonic() + _LONGEST_BACKUP
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
         try:
-            while process.poll() is None and time.monotonic() < deadline:
+            for _ in attempts(_LONGEST_BACKUP, 0.02):
+                if process.poll() is not None:
+                    break
                 give_way()
-                time.sleep(0.02)
         finally:
             process.kill()
     return process.returncode == 0

@@ -40,14 +40,11 @@ class Remains:
 
 
 def write_project(results: Results) -> None:
-    if results.copier.folder_stays:
-        _write(results.spool, _CODE, {**vars(results.project), "borrowed": results.uploader.borrowed})
+    _write(results.spool, _CODE, {**vars(results.project), "borrowed": results.uploader.borrowed})
 
 
 def write_state(results: Results, seen: Observation) -> None:
     """Notes the latest snapshot. If the disk is full the earlier state stays, and the keeper copies more."""
-    if not results.copier.folder_stays:
-        return
     state = {
         "latest": vars(results.latest),
         "copied": results.copier.copied,

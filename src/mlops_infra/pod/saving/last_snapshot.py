@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import time
-from contextlib import suppress
 from dataclasses import replace
 
 from mlops_infra.pod.common.notes import NoRoomError
@@ -20,7 +19,6 @@ from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.files import is_log
 from mlops_infra.pod.snapshots.generations import AGREED_ROUND, LAST_ROUND, attempt_of, generation_of
 from mlops_infra.pod.snapshots.snapshot import FILE, Snapshot
-from mlops_infra.pod.snapshots.spool import write_file
 
 _MAY_PASS = frozenset(map(os.strerror, (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO)))
 """The errors of a read that another attempt may not have."""
@@ -46,12 +44,12 @@ class LastSnapshot:
         saver.stop()
         seen = saver.watch.observe_end(ending)
         # The pod may be killed while it waits for a request of the saver's.
-        _note_remains(results, Remains(seen, results.rules(seen).roots(seen.unfinished), time.time()))
+        write_remains(results.spool, Remains(seen, results.rules(seen).roots(seen.unfinished), time.time()))
         saver.join()
         remains = Remains(seen, results.rules(seen).roots(seen.unfinished), time.time())
         results.copier.forget_outdated(seen)
         write_state(results, seen)
-        _note_remains(results, remains)
+        write_remains(results.spool, remains)
         saver.notices.name_all_gaps(seen, remains.unfinished)
         return cls(results, remains)
 
@@ -83,18 +81,16 @@ class LastSnapshot:
             results.forget_packs(results.spool.packs().keys() - results.uploader.stored())
         snapshot = self._commit_with_missing_packs(gives_up=gives_up)
         if self._stored:
-            if results.copier.folder_stays and results.uploader.is_taken_over():
+            if results.uploader.is_taken_over():
                 raise TakenOverError
             has_succeeded = self.remains.seen.ending is Ending.SUCCEEDED and not snapshot.lost
             results.uploader.conclude(has_succeeded=has_succeeded)
-        if results.copier.folder_stays and not gives_up and set(snapshot.lost.values()) - {GONE}:
+        if not gives_up and set(snapshot.lost.values()) - {GONE}:
             # The node keeper tries again, and the files stay meanwhile.
             write_state(results, self.remains.seen)
             return snapshot.lost
-        if results.copier.folder_stays:
-            offer(results.spool, "own", {path: copy.entry for path, copy in results.copier.copied.items()})
-            forget_folder(results.spool, snapshot.lost)
-        results.spool.list_file.unlink(missing_ok=True)
+        offer(results.spool, "own", {path: copy.entry for path, copy in results.copier.copied.items()})
+        forget_folder(results.spool, snapshot.lost)
         results.spool.keep_only(())
         return snapshot.lost
 
@@ -111,8 +107,7 @@ class LastSnapshot:
 
     def _commit(self, *, gives_up: bool) -> Snapshot:
         results = self.results
-        spool = results.spool
-        is_alone = spool.origin.nodes == 1
+        is_alone = results.spool.origin.nodes == 1
         draft = results.last_draft(self.remains.seen, self.remains.unfinished)
         snapshot = results.snapshot_of(draft, self.remains.seen)
         if is_alone and not results.latest.time and snapshot == results.latest:
@@ -120,10 +115,6 @@ class LastSnapshot:
         snapshot = replace(snapshot, time=self.remains.time, is_last=True)
         if not is_alone:
             snapshot = self._with_notes_for_peers(snapshot)
-        if not results.copier.folder_stays:
-            with suppress(OSError):
-                spool.set_origin(replace(spool.origin, generation=self._generation))
-                write_file(spool.list_file, snapshot.to_bytes())
         read_error = self._passing_read_error(draft)
         waits = bool(draft.waiting or read_error) and not gives_up
         # A part that lacks files must not complete the snapshot of all copies.
@@ -140,10 +131,9 @@ class LastSnapshot:
 
     def _passing_read_error(self, draft: Draft) -> str:
         """Returns why a file that the node keeper can read again was not copied, or nothing."""
-        if self.results.copier.folder_stays:
-            for path, why in draft.lost.items():
-                if why in _MAY_PASS and path not in self.remains.seen.scan.unreadable:
-                    return f"{path!r}: {why}"
+        for path, why in draft.lost.items():
+            if why in _MAY_PASS and path not in self.remains.seen.scan.unreadable:
+                return f"{path!r}: {why}"
         return ""
 
     def _with_notes_for_peers(self, snapshot: Snapshot) -> Snapshot:
@@ -157,8 +147,3 @@ class LastSnapshot:
                 if path in seen.began
             },
         )
-
-
-def _note_remains(results: Results, remains: Remains) -> None:
-    if results.copier.folder_stays:
-        write_remains(results.spool, remains)

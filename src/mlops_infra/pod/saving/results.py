@@ -241,7 +241,7 @@ class Results:
         except NoRoomError as error:
             room = Room(UNCHECKED_BYTES, obstacle(error))
         except RequestError:
-            if seen.ending and self.copier.folder_stays:
+            if seen.ending:
                 raise
             room = Room(size, "")  # The spool takes them meanwhile, and the commit asks again.
         if size > room.size:

@@ -16,7 +16,7 @@ from threading import Lock, Thread
 
 from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.environment import CODE, CONTROL, SCRATCH
+from mlops_infra.pod.common.environment import CODE, SCRATCH
 from mlops_infra.pod.common.job import DISK_REMEDY, Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.notes import end_run, obstacle, remove_note
@@ -63,22 +63,18 @@ _STORED_BY_THE_POD = 64 * 2**20
 """So many last bytes take no longer than handing them to the node keeper."""
 _PROGRESS_EVERY = 15
 _KEEPER_STARTS = 180
-_WITH_KEEPER, _WITHOUT_KEEPER = 15, 3600
-"""The seconds for which the last upload waits for a store that is away."""
+_LAST_UPLOAD_WAITS = 15
+"""The seconds for which the last upload waits for an unavailable store. Then the node keeper takes over."""
 
 
 class Keeping:
-    """The results and the log of one pod.
+    """The results and the log of one pod."""
 
-    On a platform of release 0.4 only a copy of the files outlasts the pod, and on one of 0.3 nothing does.
-    """
-
-    def __init__(self, order: Order, job: Job, log: Log, *, keeper_saves_home: bool) -> None:
-        self._recipe, self._identity, self._has_keeper = order.recipe, order.identity, order.has_node_keeper
+    def __init__(self, order: Order, job: Job, log: Log) -> None:
+        self._recipe = order.recipe
+        self._identity = order.identity
         self._job, self._log = job, log
         self._tracking, self._api = Tracking(os.environ, retry_seconds=5), Api(job.api.namespace)
-        self._folder_stays = order.has_lasting_folder
-        self._keeper_saves_home = keeper_saves_home
         self._spool = Spool(_place_of_spool(order, job), _origin_of(order, job), order.identity.proof)
         self._peers = Peers.of(job) if job.size > 1 else None
         outputs = posixpath.normpath(f"{order.recipe.folder}/outputs")
@@ -95,9 +91,9 @@ class Keeping:
 
     def has_notes(self) -> bool:
         """Whether files of an earlier pod of this run wait on a node."""
-        if not self._has_keeper or not self._recipe.has_program:
+        if not self._recipe.has_program:
             return False
-        if self._folder_stays and unsaved_predecessors(self._spool):
+        if unsaved_predecessors(self._spool):
             return True
         return any(note.origin.id == self._identity.id for note in read_notes(self._job.api))
 
@@ -108,7 +104,7 @@ class Keeping:
     def restore(self, waiting: Waiting, tracking: Tracking, *, is_restart: bool = False) -> None:
         """Lays the last committed snapshots over the code."""
         origin, earlier = self._spool.origin, self._recipe.resumes
-        if self._has_keeper and origin.kind != "release":
+        if origin.kind != "release":
             self._wait_for_keeper()
             for note in waiting.for_unsaved_files():
                 self._log.say(
@@ -199,7 +195,6 @@ class Keeping:
         uploader = Uploader(self._tracking, self._spool)
         secrets = fingerprints_of(recipe, os.environ)
         copier = Copier(CODE, self._spool, uploader, secrets)
-        copier.folder_stays = self._folder_stays
         project = Project(code, self._scanner.outputs, recipe.ignored, recipe.save_limit, secrets)
         results = Results(project, Snapshot(folder=recipe.folder, outputs=recipe.saved), copier, uploader, self._spool)
         watch = Watch(self._scanner, code, accesses=program.accesses)
@@ -242,10 +237,10 @@ class Keeping:
     def finish(self, ending: Ending) -> str:
         """Saves the last snapshot and the log, or leaves them in the spool. Returns what is lost, if anything is."""
         self._tracking.log_in(present_login())
-        self._tracking.server.retry_seconds = _WITH_KEEPER if self._has_keeper else _WITHOUT_KEEPER
+        self._tracking.server.retry_seconds = _LAST_UPLOAD_WAITS
         lost = self._finish_results(ending)
         node = self._spool.origin.node
-        if self._obstacle and self._has_keeper:
+        if self._obstacle:
             self._tracking.server.retry_seconds = 0
             self._log.say(
                 f"the last files are not saved yet, because {self._obstacle}. They wait on {node}, "
@@ -264,7 +259,7 @@ class Keeping:
 
     def leave(self, status: str, exit_code: int | None) -> None:
         """Gives MLflow the run's status, if it has ended. What is not done yet is left to the node's keeper."""
-        if status and not (self._is_handed_over or (self._obstacle and self._has_keeper)):
+        if status and not (self._is_handed_over or self._obstacle):
             try:
                 end_run(self._tracking, self._identity.run, status, exit_code)
             except RequestError as error:
@@ -282,7 +277,7 @@ class Keeping:
         self._remove_note()
         if status:
             withdraw_offers(self._spool.folder)
-        if self._folder_stays:
+        if self._recipe.has_program:
             with suppress(OSError):
                 (self._spool.folder / SAVED).touch()
         elif not self._is_noted:
@@ -293,28 +288,25 @@ class Keeping:
             return ""
         try:
             last = LastSnapshot.after(self._saver, ending)
-            # The keeper of a platform that `up` has not upgraded yet would delete the files of the home folder.
-            can_hand_over = self._folder_stays and (self._keeper_saves_home or HOME not in last.remains.seen.changed)
-            if can_hand_over and (size := last.unsaved_size()) > _STORED_BY_THE_POD:
+            if (size := last.unsaved_size()) > _STORED_BY_THE_POD:
                 self._is_handed_over = True
                 self._log.say(f"{self._spool.origin.node} saves the last {size_text(size)}, without holding a GPU")
                 return ""
             lost = last.store()
         except RequestError as error:
             self._obstacle = obstacle(error)
-            can_wait = self._folder_stays or (self._has_keeper and self._spool.list_file.exists())
-            return "" if can_wait else self._obstacle
+            return ""
         except TakenOverError:
             self._is_handed_over = True
             return ""
-        except Exception as error:
+        except Exception:
             self._log.say(traceback.format_exc())
-            self._is_handed_over = self._folder_stays
-            return "" if self._is_handed_over else f"the last snapshot has failed: {error!r}"
+            self._is_handed_over = True
+            return ""
         self._saver.notices.name_lost(lost)
         self._saver.notices.name_withheld()
         # Files that cannot be read stay on the node, with the keeper's note.
-        self._is_handed_over = self._folder_stays and bool(lost)
+        self._is_handed_over = bool(lost)
         return "; ".join(f"{with_tilde(path)!r}: {why}" for path, why in lost.items())
 
     def _report(self, why: str) -> None:
@@ -335,18 +327,15 @@ class Keeping:
                 self._is_noted = False
 
     def _note(self, why: str, *, has_ended: bool = False) -> None:
-        if self._has_keeper:
-            self._is_noted = True
-            with suppress(RequestError):
-                write_note(self._api, Note(self._spool.origin, why, time.time(), has_ended))
+        self._is_noted = True
+        with suppress(RequestError):
+            write_note(self._api, Note(self._spool.origin, why, time.time(), has_ended))
 
 
 def _place_of_spool(order: Order, job: Job) -> Path:
-    if order.has_lasting_folder:
+    if order.recipe.has_program:
         return Path(RUNS_FOLDER, job.pod_name)
-    if order.has_node_keeper:
-        return CACHE / UNSAVED / job.pod_name
-    return CONTROL / UNSAVED
+    return CACHE / UNSAVED / job.pod_name
 
 
 def _origin_of(order: Order, job: Job) -> Origin:

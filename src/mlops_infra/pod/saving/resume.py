@@ -138,7 +138,7 @@ def restore_run(
 
 
 def _restore_plain_files(tracking: Tracking, origin: Origin, earlier: Earlier, top: Path) -> Restored:
-    """Restores a run of release 0.3. The first rank saves its files."""
+    """Restores a run that has plain files and no snapshot. The first rank saves them."""
     names = fetch_plain_files(tracking, earlier.artifacts, top / earlier.saved)
     files = frozenset(Path(earlier.saved, name).as_posix() for name in names)
     of_others = dict.fromkeys(files, Entry(FILE, 0, 0)) if origin.rank else {}
@@ -155,15 +155,12 @@ def begin_saving(saver: Saver, restored: Restored, *, needs_first: bool) -> None
     """Makes the restored files the starting point of all snapshots. That is before the program starts."""
     results = saver.results
     seen = saver.watch.observe()
-    # The platforms that keep no folders also know no shared packs.
-    if results.copier.folder_stays or not restored.is_inherited:
-        results.uploader.borrowed = restored.borrowed
-        results.adopt(restored.base, seen)
+    results.uploader.borrowed = restored.borrowed
+    results.adopt(restored.base, seen)
     write_state(results, seen)
     if needs_first or restored.source.saved or restored.files:
         saver.take_first(seen)
-    if results.copier.folder_stays:
-        offer(results.spool, "others", restored.of_others)
+    offer(results.spool, "others", restored.of_others)
     write_project(results)
 
 

@@ -130,7 +130,7 @@ class Comparison:
         return Share(counts.failed + hanging, counts.accepted + hanging)
 
     def _unmatched_stream_errors(self) -> Difference | None:
-        """The gateways of releases before 0.5 count such streams as successes, so the old version may have some too."""
+        """A gateway that reads no streams counts these as successes, so the old version may have some too."""
         new = Share(self.new.failed_streams, self.new.accepted + self.new.open_answers)
         if self.history.has_read_streams or new.fraction <= _FAR_MORE:
             return None

@@ -96,7 +96,7 @@ def withdrawn_from(deployment: Json) -> list[Content]:
     annotations = deployment["metadata"].get("annotations", {})
     noted = json.loads(annotations.get(_WITHDRAWN, "{}"))
     versions = [Content(**fields) for fields in noted.get("versions", ())]
-    # The rollback of release 0.4 notes only its target.
+    # A stored rollback may name only its target, and no withdrawn versions.
     previous = previous_of(deployment)
     served = Content.of(deployment["spec"]["template"])
     if previous and noted.get("target") != annotations.get(ROLLED_BACK_TO) == served.version:

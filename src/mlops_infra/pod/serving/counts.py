@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-import re
 from collections import Counter
 from dataclasses import dataclass, field
-
-from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
 
 GAVE_UP = 499
 """The status of a request whose caller has left before the end of its answer, as nginx has it."""
@@ -29,7 +26,7 @@ class Counts:
     """The streams of events that their callers have ended, which counts as a success."""
     replicas: int = 0
     stream_readers: int = 0
-    """The replicas whose gateway reads streams of events, and counts the fields below. Those before 0.5 do not."""
+    """The replicas whose gateway reads streams of events, and counts the fields below."""
     failed_streams: int = 0
     """The streams with an error event. They are also among the statuses, as 500."""
     paces: Counter[int] = field(default_factory=Counter)
@@ -91,15 +88,6 @@ class Counts:
         for name in ("statuses", "milliseconds", "waiting", "paces"):
             values[name] = Counter({int(key): count for key, count in values.get(name, {}).items()})
         return cls(**values)
-
-    @classmethod
-    def from_metrics(cls, text: str) -> Counts:
-        """Reads the metrics of a gateway of release 0.3. Each duration is taken as the upper bound of its bucket."""
-        statuses = Counter({int(code): int(count) for code, count in re.findall(r'code="(\d+)"\} (\d+)', text)})
-        milliseconds = Counter[int]()
-        for bound, count in re.findall(r'le="([^"]+)"\} (\d+)', text):
-            milliseconds[round(min(float(bound), LONGEST_WAIT) * 1000)] = int(count) - milliseconds.total()
-        return cls(statuses=statuses, milliseconds=milliseconds, replicas=1)
 
 
 def quantile_of(durations: Counter[int], share: float) -> int | None:

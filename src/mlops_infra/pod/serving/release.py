@@ -204,9 +204,8 @@ class Release:
         old, replaces = running["spec"]["template"], self.rollout.replaces
         if replaces:
             self.template["metadata"]["annotations"][REPLACED] = version_of(old)
-        # The way back needs the number of replicas too, which a version of release 0.3 does not have.
-        needs_scale = replaces or SCALE not in old["metadata"]["annotations"]
-        if needs_scale and (autoscaler := self.job.api("GET", f"horizontalpodautoscalers/{self.name}")):
+        # The way back needs the number of replicas too.
+        if replaces and (autoscaler := self.job.api("GET", f"horizontalpodautoscalers/{self.name}")):
             scale = {key: autoscaler["spec"][key] for key in ("minReplicas", "maxReplicas")}
             old["metadata"]["annotations"][SCALE] = json.dumps(scale)
         deadline = self.serving["deployments"]["spec"]["progressDeadlineSeconds"]

@@ -8,7 +8,6 @@ from contextlib import suppress
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.web import RequestError, address, request
-from mlops_infra.pod.contract.endpoints import has_helper
 from mlops_infra.pod.contract.jobs import conditions, is_leaving
 from mlops_infra.pod.contract.names import METRICS_PORT
 from mlops_infra.pod.serving.counts import Counts
@@ -78,9 +77,7 @@ class Replicas:
 def counts_of(pod: Json) -> Counts:
     """Raises RequestError."""
     url = f"http://{address(pod['status']['podIP'], METRICS_PORT)}"
-    if has_helper(pod):
-        return Counts.from_json(request("GET", f"{url}/counts"))
-    return Counts.from_metrics(request("GET", f"{url}/metrics").decode())
+    return Counts.from_json(request("GET", f"{url}/counts"))
 
 
 def ready_among(pods: list[Json]) -> int:

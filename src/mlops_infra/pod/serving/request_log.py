@@ -122,7 +122,7 @@ class RequestLog:
             )
 
     def samples(self, labels: str) -> dict[str, float]:
-        """Returns the metrics by their names with labels. `code` is last, where a release of 0.3 looks for it."""
+        """Returns the metrics by their names with labels."""
         found: dict[str, float] = {}
         with self._lock:
             for (entry, status), count in self._statuses.items():

@@ -79,7 +79,7 @@ def rescale(api: Callable[..., Any], deployment: Json) -> None:
 
 
 def conclude(api: Callable[..., Any], deployment: Json) -> None:
-    """Ends a switch that is rolled out. A later change, also by an earlier `mlops`, must not pause unasked."""
+    """Ends a switch that is rolled out. A later change must not pause unasked."""
     adjust(api, deployment)
     if is_recreating(deployment):
         api("PATCH", f"deployments/{deployment['metadata']['name']}", {"spec": {"strategy": ROLLING}})

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.common.image_name import ImageName
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.metrics import as_text, escaped
@@ -97,9 +98,7 @@ class NeededImages:
         self._seen |= {_name_on_node(image): now for node in (self._node, "") for image in by_node.get(node, ())}
         self._seen = {name: seen for name, seen in self._seen.items() if now - seen < _IMAGE_LASTS}
         if self._seen.keys() != self._listed:
-            draft = self._file.with_suffix(".new")
-            draft.write_text("".join(f"{name}\n" for name in sorted(self._seen)), "utf-8")
-            draft.replace(self._file)
+            write_atomically(self._file, "".join(f"{name}\n" for name in sorted(self._seen)).encode())
             self._listed = set(self._seen)
 
 
