@@ -179,18 +179,19 @@ def notebook(
     from mlops_infra.client.runs.runs import find_run, run_of
 
     idle_seconds, screen = seconds_of(idle, "--idle"), Screen(as_json=as_json)
-    session, listener = shared.client(screen).session, listen(port)
-    if id_:
-        return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
-    options, passed = completed(options, "notebook", Path(), screen.say)
-    recipe = replace(options.recipe("notebook", COMMAND), idle=idle_seconds, tags={"mlops.command": "notebook"})
-    submission = submission_of_tree(
-        session, recipe, [*PACKAGES, *options.packages], Path(), screen.say, as_of=options.as_of, env_files=passed
-    )
-    if dry_run:
-        screen.objects(submission.draft())
-        return 0
-    started = run_of(submission.start(more_secrets={"JUPYTER_TOKEN": secrets.token_hex(24)}))
-    remember_run(session, Path(), started.id)
-    announce(session, screen, started, detach=detach)
-    return 0 if detach else open_notebook(session, screen, started, listener, browser=browser)
+    session = shared.client(screen).session
+    with listen(port) as listener:
+        if id_:
+            return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
+        options, passed = completed(options, "notebook", Path(), screen.say)
+        recipe = replace(options.recipe("notebook", COMMAND), idle=idle_seconds, tags={"mlops.command": "notebook"})
+        submission = submission_of_tree(
+            session, recipe, [*PACKAGES, *options.packages], Path(), screen.say, as_of=options.as_of, env_files=passed
+        )
+        if dry_run:
+            screen.objects(submission.draft())
+            return 0
+        started = run_of(submission.start(more_secrets={"JUPYTER_TOKEN": secrets.token_hex(24)}))
+        remember_run(session, Path(), started.id)
+        announce(session, screen, started, detach=detach)
+        return 0 if detach else open_notebook(session, screen, started, listener, browser=browser)
