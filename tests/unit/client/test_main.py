@@ -38,7 +38,7 @@ def test_a_variable_may_have_any_value():
         ("run --nodes 0 a", 64, "--nodes"),
         ("run --cpus nan a", 64, "--cpus"),
         *((f"run --memory {size} a", 64, "not a size") for size in ("16", "1M", "1,5G", "9999999999G")),
-        *((f"run --time {span} a", 64, "not a duration") for span in ("90", "0s", "1.5h", "1:30")),
+        *((f"run --time {span} a", 64, "not a duration") for span in ("90", "0s", "1.5s", "1:30")),
         ("run --env A a", 64, "NAME=VALUE"),
         ("run --secret A=hidden a", 64, "only the name"),
         ("run --image a --with b a", 64, "nothing is installed"),
