@@ -21,7 +21,9 @@ IN_IMAGE = Options(image="debian")
 
 
 @pytest.fixture(params=[OF_0_3, OF_0_5], ids=["0.3", "0.5"])
-def make_old(request, platform, client):
+def make_old(request, platform, client, monkeypatch, tmp_path_factory):
+    monkeypatch.chdir(tmp_path_factory.mktemp("commands"))
+
     def make_old():
         platform.tell(json.dumps(request.param))
         # A session reads the settings once.
