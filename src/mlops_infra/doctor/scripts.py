@@ -7,6 +7,7 @@ from mlops_infra.doctor.parallel_probe import PROGRAM, from_masters, from_nodes
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.phases.context import TEXTFILES
+from mlops_infra.phases.preflight.ports import PROXY_HEALTH_PORT
 
 __all__ = ["CONTAINERS", "balancer", "certificates", "control_plane", "conversions", "kubelet", "machine"]
 
@@ -111,7 +112,7 @@ def kubelet(cluster: Cluster) -> str:
         + _READYZ
         + _CRICTL
         + rf"""
-set -- get:healthz:127.0.0.1:10248:/healthz get:proxyz:127.0.0.1:10256:/healthz {from_nodes(cluster)}
+set -- get:healthz:127.0.0.1:10248:/healthz get:proxyz:127.0.0.1:{PROXY_HEALTH_PORT}:/healthz {from_nodes(cluster)}
 if [ -e /etc/kubernetes/manifests/etcd.yaml ]; then
   set -- "$@" get:etcd:127.0.0.1:2381:/metrics {from_masters(cluster)}
 fi

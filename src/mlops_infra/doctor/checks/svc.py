@@ -8,6 +8,7 @@ from mlops_infra.doctor.evidence.objects import Item, name_of, of_objects
 from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, daemonset_runs, kubeadm_addon
 from mlops_infra.doctor.probes import KUBE_PROXY, OBJECTS, kubelet, output_of
 from mlops_infra.doctor.view import View
+from mlops_infra.phases.preflight.ports import PROXY_HEALTH_PORT
 
 
 @Check.named(
@@ -39,7 +40,7 @@ def _kube_proxy(view: View, _: str) -> Verdict:
         return OK
     return Finding(
         f"kube-proxy is not healthy on {', '.join(sick)}",
-        "\n".join(f"{h}: http://127.0.0.1:10256/healthz: {w}" for h, w in sick.items()),
+        "\n".join(f"{h}: http://127.0.0.1:{PROXY_HEALTH_PORT}/healthz: {w}" for h, w in sick.items()),
         "it cannot connect to the API, or cannot write the kernel's rules",
         kubectl(view.a_master, "-n kube-system rollout restart daemonset/kube-proxy"),
         hosts=tuple(sick),
