@@ -32,6 +32,8 @@ CONTEXT_OPTIONS = {
     "urlopen": "context",
     "HTTPSConnection": "context",
     "HTTPSHandler": "context",
+    "PoolManager": "ssl_context",
+    "ProxyManager": "ssl_context",
     "pg8000.native.Connection": "ssl_context",
     **{f"httpx.{name}": "verify" for name in ("Client", "AsyncClient", "get", "head", "post", "request", "stream")},
 }
@@ -39,7 +41,7 @@ CONTEXT_OPTIONS = {
 OWN_CONTEXTS = ("create_default_context", "SSLContext", "urlretrieve", "boto3.client", "kr8s.asyncio.api")
 EXCEPTIONS = {
     "common/tls.py": "it makes the context",
-    "pod/common/web.py": "an empty context for http:// URLs",
+    "pod/common/connections.py": "its callers give it the context",
     "addons/ml/programs/server/admin.py": "plain HTTP to MLflow, and boto3 as MLflow uses it",
     "addons/ml/programs/server/freeing.py": "boto3 as MLflow uses it",
     "addons/queue/programs/webhooks.py": "a server",
@@ -114,12 +116,7 @@ def by_pod_server(url, _):
 
 def by_pod_bucket(url, _):
     login = {"AWS_ENDPOINT_URL": url, "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"}
-    connection = s3.Bucket("bucket", login, 0)._connection()
-    try:
-        connection.request("GET", "/")
-        return connection.getresponse().read()
-    finally:
-        connection.close()
+    return s3.Bucket("bucket", login, 0).read_part(s3.Entry("key", "etag", len(MODEL)), 0, len(MODEL))
 
 
 def by_weights(url, _):
@@ -211,7 +208,7 @@ def test_a_refusal_by_macos_is_explained_like_one_by_openssl(monkeypatch):
         raise ssl.SSLCertVerificationError("“Company Root” certificate is not trusted")
 
     server = Server("https://127.0.0.1")
-    monkeypatch.setattr("http.client.HTTPSConnection.connect", refuse)
+    monkeypatch.setattr("urllib3.connection.HTTPSConnection.connect", refuse)
     with pytest.raises(RequestError) as caught:
         server.get_once("/")
     assert "--ca" in failures.explained(caught.value).remedy

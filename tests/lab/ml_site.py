@@ -17,8 +17,8 @@ from instances import free_instance
 from platform_lab import MAIN, PlatformLab, wait_for
 from ruamel.yaml import YAML
 
-from mlops_infra.pod import shipping
 from reference_platform import pinned_text
+from shipped import PYTHON_PATH
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 CLUSTER = Path(__file__).with_name("ml_cluster.yaml")
@@ -118,7 +118,7 @@ def prometheus_login(lab):
 
 def keeper(lab, program):
     """Evaluates Python in the keeper's pod, where `store` is a client of Garage's admin API. Returns the value."""
-    start = f"import json, sys; sys.path[0] = {shipping.FOLDER!r}; from mlops_infra.pod.common.api import Api; "
+    start = f"import json, sys; sys.path[:1] = {PYTHON_PATH!r}; from mlops_infra.pod.common.api import Api; "
     start += "from mlops_infra.addons.ml.programs.keeper import garage; "
     start += "store = garage.working(Api(), json.load(open('/etc/keeper/settings.json'))['store']); "
     code = shlex.quote(f"{start}print(json.dumps({program}))")

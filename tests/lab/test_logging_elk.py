@@ -12,7 +12,7 @@ from log_store import found, http, logging_with, prometheus, store_pod, wait_for
 from platform_lab import HOSTS, PlatformLab, wait_for
 
 from mlops_infra.addons.logging.elk import INDEX
-from mlops_infra.pod import shipping
+from shipped import PYTHON_PATH
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long, pytest.mark.covers("addons/logging")]
 
@@ -106,7 +106,7 @@ def test_lines_wait_while_the_disk_is_full(stored: PlatformLab) -> None:
 def test_indices_roll_over_and_old_ones_are_deleted(stored: PlatformLab) -> None:
     def after(**changed: int) -> list[int]:
         """The numbers of the indices after one round of the sidecar with other limits."""
-        code = f"import json, sys; sys.path[0] = '{shipping.FOLDER}'\n"
+        code = f"import json, sys; sys.path[:1] = {PYTHON_PATH!r}\n"
         code += "from mlops_infra.addons.logging.programs.search import Search\n"
         code += f"Search(json.load(open('/etc/sidecar/settings.json')) | {changed}).maintain()"
         stored.kubectl(f'-n central-logs exec deploy/opensearch -c sidecar -- python3 -c "{code}"')

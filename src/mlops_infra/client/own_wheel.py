@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import os
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra import __version__
 from mlops_infra.client.page.assets import static_files
-from mlops_infra.client.runs.inside import PACKAGES, client_files, zip_files
+from mlops_infra.client.runs.inside import PACKAGES, client_files
+from mlops_infra.common.files import write_atomically
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.shipping import zip_files
 from mlops_infra.terminal.manual_pages import list_pages
 
 REQUIREMENTS = (
@@ -50,15 +50,11 @@ def write_client_wheel(folder: Path) -> Path:
     """Writes the wheel into a folder, and returns its path. Raises InfraError if it cannot be written."""
     name, content = _pack_wheel()
     path = folder / name
-    # Another command may be writing the same wheel, or a colleague copying it.
-    staged = folder / f".{name}.{os.getpid()}"
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        staged.write_bytes(content)
-        staged.replace(path)
+        # Another command may be writing the same wheel, or a colleague copying it.
+        write_atomically(path, content)
     except OSError as error:
-        with suppress(OSError):
-            staged.unlink()
         raise InfraError(
             f"{path} cannot be written: {error.strerror}",
             remedy="Choose a folder that you can write to: mlops-infra access client --out FOLDER",

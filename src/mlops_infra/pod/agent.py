@@ -10,7 +10,6 @@ import shlex
 import shutil
 import signal
 import sys
-import time
 import traceback
 from collections.abc import Container
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +19,7 @@ from pathlib import Path
 from threading import Thread
 
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
 from mlops_infra.pod.common.job import DISK_REMEDY, MEMORY_REMEDY, Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
@@ -289,10 +289,9 @@ class Agent:
         return Result(code, *explain_failure(output, code, self.recipe, report))
 
     def has_run_out_of_memory(self) -> bool:
-        for _ in range(15):
+        for _ in attempts(14, 1):
             if state := self.program_state():
                 return state.get("reason") == "OOMKilled"
-            time.sleep(1)
         return False
 
     def ending(self) -> Ending:
@@ -364,24 +363,12 @@ class Agent:
         return result.exit_code
 
 
-def keep_compiled() -> None:
-    """Lets later pods use this package's compiled files. Python would check them by a time that each pod has anew."""
-    from py_compile import PycInvalidationMode, compile  # It is not needed before the program starts.
-
-    for name, module in list(sys.modules.items()):
-        # The fifth byte says that a file is checked by the hash of its source. From then on Python keeps it so.
-        if name.startswith(f"{__package__}.") and not Path(str(module.__cached__)).read_bytes()[4]:
-            compile(str(module.__file__), invalidation_mode=PycInvalidationMode.CHECKED_HASH)
-
-
 def main() -> int:
     program, code = Program(CONTROL), 1
     try:
         code = Agent(Order.from_json(Path(ORDER_FILE).read_text("utf-8")), program).main()
     finally:
         program.skip(code)
-    with suppress(Exception):  # The run's result is reported already.
-        keep_compiled()
     return code
 
 

@@ -1,34 +1,70 @@
-"""Runs a shipped module from a path that other releases of mlops-infra know, such as /etc/keeper/main.py.
+"""Starts a program in a pod from the archive of our programs. Each of its modules is unpacked once on a node.
 
-`shipping.entry` makes such a file of this text. It imports nothing of ours, which is not yet on Python's path.
+The node keeps a module as Python's compiled file, so Python itself handles concurrent pods, a full disk and a pruned
+cache. Python's own importer for zip archives would compile every module at every start.
 """
 
 from __future__ import annotations
 
+import io
 import runpy
 import sys
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
 from pathlib import Path
+from zipfile import ZipFile
+
+LIBRARIES = "third-party"
+"""The archive's folder with the libraries. No import can name it, so they are hidden unless it is on Python's path."""
 
 
-class _FinderOfKeys:
-    """Finds modules beside this file, under the names of their keys in the ConfigMap.
+class _Archive:
+    """The archive in memory, because the kubelet replaces the file when `up` changes the ConfigMap."""
 
-    A pod gets a new ConfigMap before it is replaced, but its volume `programs` gives paths only to the modules that
-    its own release had. A pod of release 0.3 has no such volume.
-    """
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self.content = ZipFile(io.BytesIO(Path(path).read_bytes()))
+        self.members = {f"{path}/{member.filename}": member for member in self.content.infolist()}
 
-    def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
-        if not name.startswith("mlops_infra"):
-            return None
-        if Path(__file__).with_name(f"{name}.__init__.py").exists():
-            return ModuleSpec(name, None, is_package=True)
-        file = Path(__file__).with_name(f"{name}.py")
-        return spec_from_file_location(name, file) if file.exists() else None
+    def finder_for(self, folder: str) -> _Finder:
+        if not f"{folder}/".startswith(f"{self.path}/"):
+            raise ImportError(folder)
+        return _Finder(self, folder)
 
 
-def run(folder: str, module: str) -> None:
-    sys.path[0] = folder
-    sys.meta_path.append(_FinderOfKeys())
+class _Finder:
+    def __init__(self, archive: _Archive, folder: str) -> None:
+        self._archive = archive
+        self._folder = folder
+
+    def find_spec(self, name: str, _target: object = None, /) -> ModuleSpec | None:
+        stem = f"{self._folder}/{name.rpartition('.')[2]}"
+        for path in (f"{stem}/__init__.py", f"{stem}.py"):
+            if path in self._archive.members:
+                return spec_from_file_location(name, path, loader=_Loader(name, path, self._archive))
+        return None
+
+
+class _Loader(SourceFileLoader):
+    def __init__(self, name: str, path: str, archive: _Archive) -> None:
+        super().__init__(name, path)
+        self._archive = archive
+
+    def get_data(self, path: str) -> bytes:
+        if member := self._archive.members.get(path):
+            return self._archive.content.read(member)
+        return super().get_data(path)
+
+    def path_stats(self, path: str) -> dict[str, int]:
+        """Python uses a compiled file only if it has these two numbers. The checksum stands in for the time."""
+        member = self._archive.members[path]
+        return {"mtime": member.CRC, "size": member.file_size}
+
+
+def run(module: str) -> None:
+    """Runs a module as the main program. The archive has to be first on Python's path."""
+    archive = _Archive(sys.path[0])
+    sys.path.insert(1, f"{archive.path}/{LIBRARIES}")
+    sys.path_hooks.insert(0, archive.finder_for)
+    sys.path_importer_cache.clear()
     runpy.run_module(module, run_name="__main__")

@@ -18,6 +18,7 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from threading import Thread
 
+from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.common.background import repeat_in_background
 from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text
 from mlops_infra.pod.common.text import say
@@ -227,13 +228,11 @@ class Helper:
     def _wait_until_drained(self) -> str:
         """The kubelet asks this before it ends a container. An open page must not keep a replica for long."""
         time.sleep(_LEAVING)
-        began = time.monotonic()
-        while (seconds := time.monotonic() - began) < LONGEST_WAIT:
+        for seconds in attempts(LONGEST_WAIT, 0.2):
             if not self._under_way("started") - self._under_way(
                 "upgraded" if seconds < _LONGEST_STREAM else "answered"
             ):
                 break
-            time.sleep(0.2)
         return "drained\n"
 
 

@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from threading import Thread
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.text import some_of
@@ -124,9 +125,7 @@ class CacheWatch:
                     self._log_cache(namespace, cache)
                 self._log_disk(f"disk {device}", disk, caches)
         with self.troubles.survived("writing the report"):
-            draft = self.report.with_suffix(".new")
-            draft.write_text(json.dumps({"time": time.time(), "disks": disks}), "utf-8")
-            draft.replace(self.report)
+            write_atomically(self.report, json.dumps({"time": time.time(), "disks": disks}).encode())
 
     def _log_cache(self, namespace: str, cache: Contents) -> None:
         gone = [entry for entry, freed in cache.deleted.items() if freed or entry.kind is Kind.ENVIRONMENT]

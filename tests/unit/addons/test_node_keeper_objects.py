@@ -18,6 +18,7 @@ from mlops_infra.core import Secret
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_leaves import differences
+from shipped import files_in
 
 KEEPER = ("DaemonSet", "mlops-ml", "node-keeper")
 
@@ -43,12 +44,12 @@ def test_it_mounts_the_cache_of_each_namespace_where_its_settings_say():
     pod = pod_of(site)["spec"]
     on_host = {volume["name"]: volume["hostPath"]["path"] for volume in pod["volumes"] if "hostPath" in volume}
     mounted = {mount["mountPath"]: on_host.get(mount["name"]) for mount in pod["containers"][0]["volumeMounts"]}
-    files = objects(site)["ConfigMap", "mlops-ml", "node-keeper"]["data"]
-    caches = json.loads(files["settings.json"])["caches"]
+    config_map = objects(site)["ConfigMap", "mlops-ml", "node-keeper"]
+    caches = json.loads(config_map["data"]["settings.json"])["caches"]
     assert {name: mounted[folder] for name, folder in caches.items()} == {
         name: f"/var/lib/mlops-infra/cache/{name}" for name in ("a" * 63, "vision")
     }
-    assert max(map(len, on_host)) <= 63 and "mlops_infra.pod.node_keeper.py" in files
+    assert max(map(len, on_host)) <= 63 and "mlops_infra/pod/node_keeper.py" in files_in(config_map)
 
 
 def test_only_other_logins_or_teams_replace_its_pods():

@@ -1,6 +1,7 @@
 """The programs of add-ons, started from the command lines and volumes of their manifests. The API is a stand-in."""
 
 import ast
+import base64
 import json
 import re
 import socket
@@ -28,7 +29,7 @@ from mlops_infra.phases.context import LoggingInputs, MonitoringInputs, PhaseCon
 from mlops_infra.pod import shipping
 from mlops_infra.pod.common.metrics import QuietHandler
 from mlops_infra.pod.common.web import RequestError, Server, request
-from shipped import write_volume
+from shipped import files_in, write_volume
 
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 CONTAINERS = {
@@ -46,6 +47,7 @@ PURE = re.compile(
     r"|kube\.(objects|fit|cards|giving_way|guarantees)\.py|core\.left_out\.py)"
 )
 IN_MLFLOW = {"boto3", "botocore", "mlflow", "sqlalchemy", "starlette", "uvicorn"}
+IMPORT_ONLY = r"import runpy; runpy.run_module = lambda name, **_: __import__(name); run(\1)"
 EVENT = {
     "metadata": {"uid": "e", "namespace": "ml", "resourceVersion": "8"},
     "type": "Warning",
@@ -85,9 +87,18 @@ class Container:
         volumes = {volume["name"]: volume for volume in pod["volumes"]}
         for mount in self.spec["volumeMounts"]:
             if source := volumes[mount["name"]].get("configMap"):
-                self.data = objects["ConfigMap", source["name"]]["data"]
-                moved = {key: self.moved(text) for key, text in self.data.items()}
+                config_map = objects["ConfigMap", source["name"]]
+                self.data = config_map["data"]
+                moved = {"data": {key: self.moved(text) for key, text in self.data.items()}}
+                if "binaryData" in config_map:
+                    self.files = files_in(config_map)
+                    archive = shipping.zip_files({path: self.moved_source(path) for path in self.files})
+                    moved["binaryData"] = {shipping.KEY: base64.b64encode(archive)}
                 write_volume(source, moved, root / mount["mountPath"][1:])
+
+    def moved_source(self, path):
+        text = self.files[path]
+        return (self.moved(text) if path.startswith("mlops_infra/") else text).encode()
 
     def moved(self, text):
         text = re.sub(r"/etc/(mlops|keeper|kueue|sidecar)/|/var/run/secrets/|/tmp/k8s", rf"{self.root}\g<0>", text)
@@ -198,7 +209,7 @@ def page(port, path="/metrics"):
 @pytest.mark.parametrize("workload", CONTAINERS)
 def test_a_program_has_all_that_it_imports_and_nothing_of_the_installer(objects, workload, tmp_path):
     container = Container(objects, workload, tmp_path)
-    modules = {key: text for key, text in container.data.items() if key.startswith("mlops_infra.")}
+    modules = {path.replace("/", "."): text for path, text in container.files.items() if "third-party/" not in path}
     assert [key for key in modules if not PURE.fullmatch(key)] == []
     nodes = [node for text in modules.values() for node in ast.walk(ast.parse(text, feature_version=(3, 10)))]
     imported = {name.name for node in nodes if isinstance(node, ast.Import) for name in node.names}
@@ -206,10 +217,12 @@ def test_a_program_has_all_that_it_imports_and_nothing_of_the_installer(objects,
     imported |= {node.module for node in nodes if isinstance(node, ast.ImportFrom) and not node.level}
     libraries = {name.partition(".")[0] for name in imported} - sys.stdlib_module_names - {"mlops_infra"}
     libraries.discard("truststore")  # only on macOS and Windows
-    assert libraries == (IN_MLFLOW if workload == "mlflow" else set())
-    # Under another name than __main__ a program only imports.
+    if workload == "mlflow":
+        assert libraries - set(shipping.LIBRARIES) == IN_MLFLOW and len(modules) == len(container.files)
+    else:
+        assert libraries == (set() if workload in ("grafana", "failover") else set(shipping.LIBRARIES))
     python, option, code = container.spec["command"]
-    subprocess.run(container.command(python, option, code.replace("__main__", "imported")), env={}, check=True)
+    subprocess.run(container.command(python, option, re.sub(r"run\(('.*')\)$", IMPORT_ONLY, code)), env={}, check=True)
 
 
 def test_the_keeper_watches_and_serves_metrics(objects, tmp_path, api, start):
@@ -228,7 +241,7 @@ def test_the_keeper_watches_and_serves_metrics(objects, tmp_path, api, start):
     until(lambda: page(port) == "")
 
 
-@pytest.mark.parametrize("is_replaced", [True, False], ids=["new pod", "pod of 0.3 with the new ConfigMap"])
+@pytest.mark.parametrize("is_replaced", [True, False], ids=["new pod", "old pod with the new ConfigMap"])
 def test_the_commands_of_the_keeper_and_of_mlflow_stay_at_their_paths(objects, tmp_path, api, is_replaced):
     for workload in ("keeper", "mlflow"):
         Container(objects, workload, tmp_path)

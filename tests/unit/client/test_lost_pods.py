@@ -96,7 +96,7 @@ def test_a_namespace_that_fails_does_not_hold_up_the_others():
         ([], {"uncountedTerminatedPods": {"failed": ["uid"]}}, True),
     ],
 )
-def test_a_run_knows_of_its_lost_pod_whoever_frees_it(monkeypatch, pods, status, has_predecessors):
+def test_a_run_knows_of_its_lost_pod_and_leaves_it_to_the_keeper(monkeypatch, pods, status, has_predecessors):
     api = Namespace(*pods, job_status=status)
     monkeypatch.setattr(job, "Api", lambda *_, **__: api)
     for name in ("POD", "JOB_COMPLETION_INDEX", "NAMESPACE"):
@@ -105,7 +105,7 @@ def test_a_run_knows_of_its_lost_pod_whoever_frees_it(monkeypatch, pods, status,
         SimpleNamespace(job_name="run-a", identity=SimpleNamespace(id="a"), recipe=SimpleNamespace(copies=1, data={}))
     )
     own.wait_for_predecessors()
-    assert (own.has_predecessors, len(api.deleted)) == (has_predecessors, len(pods))
+    assert (own.has_predecessors, len(api.deleted)) == (has_predecessors, 0)
 
 
 @pytest.mark.parametrize(

@@ -60,14 +60,16 @@ def test_an_endpoint_keeps_all_but_its_programs(platform, client, serve, capsys,
     assert "status 401" in annotations["mlops/haproxy.cfg"] and "TOKEN" in annotations["mlops/options"]
     before = old["spec"]["containers"][0]
     after = spec["containers"][0]
-    assert all(after[key] == before[key] for key in ("image", "command", "envFrom", "resources", "workingDir"))
+    assert all(after[key] == before[key] for key in ("image", "envFrom", "resources", "workingDir"))
+    # Today's model server is in the archive, and gets the same description of its model.
+    assert after["command"] == (before["command"] if release == "0.3" else objects.model_server(before["command"][-1]))
     assert all(variable in after["env"] for variable in before["env"]) and "livenessProbe" in after
     assert {mount["mountPath"] for mount in before["volumeMounts"]} <= {m["mountPath"] for m in after["volumeMounts"]}
     volumes = {volume["name"]: volume for volume in spec["volumes"]}
     assert all(mount["name"] in volumes for each in spec["containers"] for mount in each["volumeMounts"])
     assert f"configmaps/{volumes['programs']['configMap']['name']}" in platform.kubernetes
     assert "nvidia.com/gpu" in [toleration["key"] for toleration in spec["tolerations"]]
-    arguments = spec["initContainers"][0]["command"][3:]
+    arguments = spec["initContainers"][0]["command"][len(objects.own_program("fetch")) :]
     assert arguments[0] == "1/versions/a1.tar.gz" and len(arguments[-1]) == 64
     assert release == "0.3" or arguments == old["spec"]["initContainers"][0]["command"][3:]
     assert mlops(["renew", "wine"]) == 0 and capsys.readouterr().out.endswith("wine: current\n")

@@ -1,16 +1,21 @@
 """The modules that go into a pod are all that its program needs, and the names that other releases use still work."""
 
 import json
-import re
 import subprocess
 import sys
+import zipfile
+from importlib.metadata import distribution
 from pathlib import Path
+from types import SimpleNamespace
 
 import grimp
 import pytest
+from packaging.specifiers import SpecifierSet
 
 import mlops_infra
-from mlops_infra.pod import shipping
+from mlops_infra.client.base.session import ExistsError
+from mlops_infra.client.runs.schedules import store_programs
+from mlops_infra.pod import entry, shipping
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.shipping import Programs
 from shipped import mounted, write_volume
@@ -36,17 +41,30 @@ def output_in(folder, *arguments):
     return subprocess.check_output([sys.executable, "-S", "-E", *arguments], cwd=folder, text=True)
 
 
+def with_probe(code, *modules):
+    """Returns these programs together with a module `probe` that has this code."""
+    programs = Programs(*modules)
+    programs.sources["probe.py"] = code
+    return programs
+
+
+def run_in_pod(command, folder):
+    """Runs a container's command, with the volume `programs` at `folder`."""
+    return output_in(folder, *(word.replace(shipping.FOLDER, str(folder)) for word in command[1:]))
+
+
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_a_program_is_sent_with_exactly_the_modules_that_it_imports(program, graph):
     """This includes the imports inside functions, which starting the program would not show."""
-    sent = {key.removesuffix(".py") for key in Programs(program).files if not key.endswith(".__init__.py")}
-    assert sent == {program, *graph.find_upstream_modules(program)}
+    paths = [path for path in Programs(program).sources if not path.endswith("/__init__.py")]
+    sent = {path.removesuffix(".py").replace("/", ".") for path in paths}
+    assert sent == {program, entry.__name__, *graph.find_upstream_modules(program)}
 
 
 @pytest.mark.parametrize("program", [name for name in PROGRAMS if not name.startswith(NEED_LIBRARIES)])
-def test_a_program_needs_only_its_files_and_the_standard_library(program, tmp_path):
-    printed = output_in(mounted(Programs(program), tmp_path), "-c", f"import {program} as own; print(own.__file__)")
-    assert Path(printed.strip()).is_relative_to(tmp_path)
+def test_a_program_needs_only_its_archive_and_the_standard_library(program, tmp_path):
+    archive = mounted(with_probe(f"import {program} as own; print(own.__file__)", program), tmp_path)
+    assert Path(run_in_pod(shipping.command("probe"), tmp_path).strip()).is_relative_to(archive)
 
 
 def test_relative_imports_are_followed_and_packages_are_sent_empty(tmp_path, monkeypatch):
@@ -55,44 +73,124 @@ def test_relative_imports_are_followed_and_packages_are_sent_empty(tmp_path, mon
     for name, text in sources.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / f"{name}.py").write_text(text)
+    shipping._source_of(entry.__name__)  # It is remembered, and the made-up sources lack it.
     monkeypatch.setattr(shipping, "_SOURCES", tmp_path)
-    files = Programs("a.b.main").files
-    assert {key for key, text in files.items() if text != "\n"} == {
-        "a.b.main.py",
-        "a.b.third.py",
-        "a.c.first.py",
-        "a.c.second.py",
-    }
-    assert files["a.c.__init__.py"] == "\n"
+    files = Programs("a.b.main").sources
+    sent = {path for path, text in files.items() if text and path.startswith("a/")}
+    assert sent == {"a/b/main.py", "a/b/third.py", "a/c/first.py", "a/c/second.py"}
+    assert files["a/c/__init__.py"] == ""
 
 
 def test_the_programs_of_a_run_fit_into_a_config_map():
     """Kubernetes refuses more than 1 MiB, which would stop every `mlops run`. This fails while a tenth is left."""
-    files = objects.programs()["data"]
     assert len(json.dumps(objects.programs())) < 0.9 * 2**20
-    assert [key for key in files if not re.fullmatch(r"[-._a-zA-Z0-9]{1,253}", key)] == []
+
+
+@pytest.mark.parametrize("library", shipping.LIBRARIES)
+def test_the_installed_copy_of_a_library_runs_in_pods(library):
+    installed = distribution(library)
+    assert "3.10" in SpecifierSet(installed.metadata["Requires-Python"])
+    assert "Tag: py3-none-any" in installed.read_text("WHEEL")
+    assert [needed for needed in installed.requires if "extra ==" not in needed] == []
 
 
 def test_a_pod_gives_the_runs_that_it_starts_the_programs_that_it_has(tmp_path):
-    """Sweeps and schedules create no ConfigMap. They compute the name and the items of their own from its files."""
+    """Sweeps and schedules create no ConfigMap. They compute the name of their own from its files."""
     template = objects.pod({}, [], has_gpus=False)
-    (volume,) = (volume for volume in template["spec"]["volumes"] if volume["name"] == "programs")
-    write_volume(volume["configMap"], objects.programs()["data"], tmp_path)
-    code = f"import json, {objects.__name__} as objects; print(json.dumps(objects.pod({{}}, [], has_gpus=False)))"
-    assert json.loads(output_in(tmp_path, "-c", code)) == template
+    assert {"name": "programs", "configMap": {"name": objects.programs()["metadata"]["name"]}} in template["spec"][
+        "volumes"
+    ]
+    write_volume({}, objects.programs(), tmp_path)
+    with zipfile.ZipFile(tmp_path / shipping.KEY, "a") as archive:
+        code = f"import json, {objects.__name__} as objects; print(json.dumps(objects.pod({{}}, [], has_gpus=False)))"
+        archive.writestr("probe.py", code)
+    assert json.loads(run_in_pod(shipping.command("probe"), tmp_path)) == template
 
 
 def test_each_version_of_the_programs_has_its_own_config_map(monkeypatch):
     """So the Jobs, schedules and endpoints of another release keep their modules, under the names of that release."""
     present = objects.programs()
     monkeypatch.setattr(objects, "_programs", lambda: Programs("mlops_infra.pod.agent"))
-    assert objects.programs.__wrapped__()["metadata"]["name"] != present["metadata"]["name"]
+    assert objects.programs_name.__wrapped__() != present["metadata"]["name"]
     assert present["immutable"]
 
 
-def test_the_programs_of_the_entry_files_are_where_pods_of_release_0_4_have_them():
-    assert {KEEPER, "mlops_infra.addons.ml.programs.server.admin"} <= set(PROGRAMS)
-    assert shipping.FOLDER == "/etc/mlops/programs"
+def test_the_libraries_of_a_workstation_change_no_name_and_restart_no_pod(monkeypatch):
+    here = Programs(KEEPER)
+    marked, archive = here.files, here.binary_data()
+    monkeypatch.setattr(Programs, "_library_files", lambda _: {"third-party/urllib3/__init__.py": b"other"})
+    there = Programs(KEEPER)
+    assert there.binary_data() != archive
+    assert there.files == marked
+
+
+def test_the_archive_is_sent_only_when_it_is_missing_and_is_never_read():
+    requests = []
+
+    def api(method, what, body, **query):
+        requests.append((method, "binaryData" in body))
+        if ("POST", True) in requests[:-1]:
+            raise ExistsError("it exists")
+
+    for _ in range(2):
+        store_programs(SimpleNamespace(api=api))
+    assert requests == [("POST", False), ("POST", True), ("POST", False)]
+
+
+def test_a_node_compiles_a_module_once_and_again_when_it_is_changed_or_damaged(tmp_path):
+    command = shipping.command("probe", compiled_in=str(tmp_path / "compiled"))
+
+    def run(value):
+        programs = with_probe("import other; print(other.VALUE)")
+        programs.sources["other.py"] = f"VALUE = {value}"
+        mounted(programs, tmp_path)
+        assert run_in_pod(command, tmp_path) == f"{value}\n"
+        (compiled,) = tmp_path.rglob("other.*.pyc")
+        return compiled, compiled.stat().st_ino
+
+    compiled, inode = run(1)
+    assert run(1) == (compiled, inode)
+    run(2)
+    compiled.write_bytes(b"")
+    run(2)
+
+
+def test_a_program_starts_although_nothing_can_be_kept(tmp_path):
+    mounted(with_probe("print('started')"), tmp_path)
+    (tmp_path / "file").touch()
+    assert run_in_pod(shipping.command("probe", compiled_in=str(tmp_path / "file")), tmp_path) == "started\n"
+
+
+def test_a_running_program_keeps_its_modules_when_the_config_map_changes(tmp_path):
+    code = "import sys; open(sys.path[0], 'w').close(); import mlops_infra.common.text; print('imported')"
+    mounted(with_probe(code, "mlops_infra.common.text"), tmp_path)
+    assert run_in_pod(shipping.command("probe"), tmp_path) == "imported\n"
+
+
+def test_the_model_server_neither_needs_nor_shows_our_libraries(tmp_path):
+    assert not Programs("mlops_infra.pod.model_server")._library_files()
+    code = f"from importlib.util import find_spec; print(any(map(find_spec, {shipping.LIBRARIES})))"
+    mounted(with_probe(code, "mlops_infra.pod.agent"), tmp_path)
+    assert run_in_pod(shipping.command_without_libraries("probe"), tmp_path) == "False\n"
+    assert run_in_pod(shipping.command("probe"), tmp_path) == "True\n"
+
+
+def test_a_users_program_lacks_the_archive_and_cannot_change_our_compiled_files():
+    program = objects.container("program", "image", [], {})
+    objects.protect_programs(program)
+    mounts = {mount["mountPath"]: mount for mount in program["volumeMounts"]}
+    assert shipping.FOLDER not in mounts
+    assert mounts[objects.own_program("agent")[2].removeprefix("pycache_prefix=")]["readOnly"]
+
+
+def test_the_hook_for_mlflow_is_copied_out_of_the_archive(tmp_path):
+    (tmp_path / "lib/python3.12/site-packages/mlflow").mkdir(parents=True)
+    module = "mlops_infra.pod.install.mlflow_runs"
+    code = f"import pathlib, {module} as runs; runs.allow_own_runs(pathlib.Path(), 'r', '1')"
+    mounted(with_probe(code, module), tmp_path)
+    run_in_pod(shipping.command("probe"), tmp_path)
+    (copy,) = tmp_path.rglob("_mlops_mlflow.py")
+    assert copy.read_text() == (SOURCE / "pod/install/mlflow_hook.py").read_text()
 
 
 def test_the_proxy_command_in_a_users_ssh_configuration_still_starts():
@@ -100,31 +198,7 @@ def test_the_proxy_command_in_a_users_ssh_configuration_still_starts():
     assert "ssh" in subprocess.check_output(command, text=True)
 
 
-def run_entry_file(tmp_path, monkeypatch, code):
-    """Runs today's entry file of the keeper, with `code` as its program. The pod's volume is the folder `programs`."""
-    monkeypatch.setattr(shipping, "FOLDER", str(tmp_path / "programs"))
-    files = Programs(KEEPER).files | {"main.py": shipping.entry(KEEPER)}
-    files[f"{KEEPER}.py"] = code
-    return output_in(write_volume({}, files, tmp_path / "keeper"), "main.py")
-
-
-def test_the_entry_file_runs_the_new_program_in_a_pod_of_release_0_3(tmp_path, monkeypatch):
-    """Such a pod has only the mount of the whole ConfigMap."""
-    code = "from mlops_infra.pod.common.api import path_of; print(path_of('', 'nodes'))"
-    assert run_entry_file(tmp_path, monkeypatch, code) == "/api/v1/nodes\n"
-
-
-def test_the_entry_file_runs_the_old_program_in_a_pod_of_release_0_4(tmp_path, monkeypatch):
-    """The kubelet leaves a volume as it is once the ConfigMap lacks one of its keys, such as mlops_infra.pod.api.py.
-
-    The old files are stand-ins, at the paths that they had in that release.
-    """
-    old = {
-        f"{KEEPER}.py": "from mlops_infra.pod.api import NAME; print(NAME)",
-        "mlops_infra.pod.api.py": "NAME = 'old'",
-    }
-    old |= {key: text for key, text in Programs(KEEPER).files.items() if key.endswith(".__init__.py")}
-    del old["mlops_infra.pod.common.__init__.py"]
-    items = [{"key": key, "path": f"{key.removesuffix('.py').replace('.', '/')}.py"} for key in old]
-    write_volume({"items": items}, old, tmp_path / "programs")
-    assert run_entry_file(tmp_path, monkeypatch, "print('new')") == "old\n"
+def test_a_script_runs_the_program_beside_it_in_a_pod_that_has_no_other_mount(tmp_path):
+    programs = with_probe("from mlops_infra.pod.common.api import path_of; print(path_of('', 'nodes'))", KEEPER)
+    config_map = {"data": {"main.py": shipping.script("probe")}, "binaryData": programs.binary_data()}
+    assert output_in("/", write_volume({}, config_map, tmp_path) / "main.py") == "/api/v1/nodes\n"

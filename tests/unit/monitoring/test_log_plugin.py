@@ -18,6 +18,7 @@ from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.monitoring.programs import log_plugin
 from mlops_infra.core import Secret
 from mlops_infra.pod.shipping import FOLDER
+from shipped import write_volume
 
 NEW = {"versions": {"grafana": "12.4.15"}, "logging": {"store": "victorialogs"}}
 
@@ -94,9 +95,7 @@ def test_it_trusts_the_ca_of_the_site(make, context, tmp_path):
     found = {(o["kind"], o["metadata"]["name"]): o for o in monitoring_objects(make(**NEW), site)}
     pod = found["Deployment", "grafana"]["spec"]["template"]["spec"]
     (volume,) = (volume["configMap"] for volume in pod["volumes"] if volume["name"] == "programs")
-    for item in volume["items"]:
-        (tmp_path / item["path"]).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / item["path"]).write_text(found["ConfigMap", volume["name"]]["data"][item["key"]])
+    write_volume(volume, found["ConfigMap", volume["name"]], tmp_path)
     (container,) = pod["initContainers"]
     variables = {entry["name"]: entry["value"].replace(FOLDER, str(tmp_path)) for entry in container["env"]}
     _, option, code = container["command"]

@@ -33,13 +33,14 @@ def has_run_logins(cluster: Cluster) -> bool:
 
 def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
     programs = shipping.Programs(_PROGRAM)
-    files = programs.files | {"main.py": shipping.entry(_PROGRAM)}
+    files = programs.files | {"main.py": shipping.script(_PROGRAM)}
     files["settings.json"] = json.dumps(_settings(stores), indent=1)
     secrets = _secrets(stores) | reserve_variables(stores.cluster)
     mark = stores.derived("config", files, secrets)[:16]
     *others, workload = manifests(
         "ml/keeper", stores.cluster, files=files, secrets=secrets, mark=mark, port=_PORT,
-        command=shipping.command(_PROGRAM), programs=programs.volume(KEEPER.name), programs_folder=shipping.FOLDER,
+        command=shipping.command(_PROGRAM), archive=programs.binary_data(),
+        programs=shipping.volume(KEEPER.name), programs_folder=shipping.FOLDER,
     )  # fmt: skip
     on_masters(stores.cluster, workload, replicas=1)
     if has_run_logins(stores.cluster):

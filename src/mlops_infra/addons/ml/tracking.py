@@ -32,9 +32,9 @@ _SERVER = f"{_PACKAGE}.serve"
 
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
-    programs = shipping.Programs(_SERVER)
-    # Every release of this tool runs /etc/mlflow/admin.py.
-    files = {"auth.ini": _LOGINS, "admin.py": shipping.entry(f"{_PACKAGE}.admin"), **programs.files}
+    programs = shipping.Programs(_SERVER, image_has_libraries=True)
+    # Scripts on the masters run /etc/mlflow/admin.py.
+    files = {"auth.ini": _LOGINS, "admin.py": shipping.script(f"{_PACKAGE}.admin"), **programs.files}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),
@@ -49,6 +49,7 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
         secrets["FREEING_KEY_ID"], secrets["FREEING_KEY_SECRET"] = stores.key(FREEING_KEY)
     objects = manifests(
         "ml/mlflow", cluster, files=files, secrets=secrets, has_limits=has_limits, **values,
-        command=shipping.command(_SERVER), programs=programs.volume(name), programs_folder=shipping.FOLDER,
+        command=shipping.command(_SERVER), archive=programs.binary_data(),
+        programs=shipping.volume(name), programs_folder=shipping.FOLDER, python_path=shipping.ARCHIVE,
     )  # fmt: skip
     return stores.served(name, objects, "database", "s3-mlflow", settings=(files, secrets))

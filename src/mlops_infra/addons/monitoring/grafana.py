@@ -63,14 +63,15 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
     logins = {"log-reader": context.logging.reader.reveal()} if _reads_logs(cluster) else {}
     is_pinned = not is_older(cluster.versions.grafana, PINNED_PLUGIN_FROM)
     programs_volume = None
+    archive = {}
     site_ca = context.texts.get("workbench.ca_file", "")
     if is_pinned and _reads_logs(cluster):
         programs = shipping.Programs(_PLUGIN_INSTALLER)
         files |= programs.files
-        programs_volume = programs.volume(_PROVISIONING)
+        archive = {"binaryData": programs.binary_data()}
+        programs_volume = shipping.volume(_PROVISIONING)
         if site_ca:
             files[_SITE_CA] = site_ca
-            programs_volume["configMap"]["items"].append({"key": _SITE_CA, "path": _SITE_CA})
     # That password is random. A variable that leaves the pod would not count as a change.
     config = digest(*files.values(), *logins.values(), *filter(None, [url]))
     mirror_login = context.mirror_logins.get(urlsplit(cluster.mirrors.files or "").netloc)
@@ -93,7 +94,7 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
     }
     return (
         secret(GRAFANA_PASSWORD, NAMESPACE, logins),
-        config_map(_PROVISIONING, NAMESPACE, files),
+        {**config_map(_PROVISIONING, NAMESPACE, files), **archive},
         *shown,
         *claims,
         *manifests("monitoring/grafana", cluster, url=url, dashboards=volume, downloads_nothing=is_pinned, **values),

@@ -82,13 +82,13 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
 def _exporters(cluster: Cluster) -> tuple[dict[str, Any], ...]:
     if is_older(cluster.versions.kube_state_metrics, "2.15"):
         files = {"events.yaml": plain_templates(NAME, ".yaml")["events"]}
-        return manifests("monitoring/exporters", cluster, files=files, textfiles=TEXTFILES)
+        return manifests("monitoring/exporters", cluster, files=files, archive={}, textfiles=TEXTFILES)
     # Later releases describe only kinds with a custom resource definition, so a program of ours counts the events.
     programs = shipping.Programs(_EVENTS)
     return manifests(
         "monitoring/exporters", cluster, files=programs.files, textfiles=TEXTFILES,
-        command=shipping.command(_EVENTS), programs=programs.volume("kube-state-metrics"),
-        programs_folder=shipping.FOLDER,
+        command=shipping.command(_EVENTS), archive=programs.binary_data(),
+        programs=shipping.volume("kube-state-metrics"), programs_folder=shipping.FOLDER,
     )  # fmt: skip
 
 
@@ -96,7 +96,8 @@ def _failover(cluster: Cluster) -> tuple[dict[str, Any], ...]:
     programs = shipping.Programs(_FAILOVER)
     return manifests(
         "monitoring/failover", cluster, files=programs.files,
-        command=shipping.command(_FAILOVER), programs=programs.volume("failover"), programs_folder=shipping.FOLDER,
+        command=shipping.command(_FAILOVER), archive=programs.binary_data(),
+        programs=shipping.volume("failover"), programs_folder=shipping.FOLDER,
     )  # fmt: skip
 
 

@@ -73,7 +73,8 @@ def policies_objects(cluster: Cluster) -> tuple[Manifest, ...]:
         owner=_OWNER,
         files=programs.files,
         command=shipping.command(_PROGRAM, _OWNER, json.dumps(settings)),
-        programs=programs.volume(WRITER.name),
+        archive=programs.binary_data(),
+        programs=shipping.volume(WRITER.name),
         programs_folder=shipping.FOLDER,
     )
     return *detour_policy(cluster, settings), *writer, *enforcer

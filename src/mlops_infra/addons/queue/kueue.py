@@ -58,7 +58,8 @@ def kueue_objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ..
     files["settings.json"] = json.dumps(_sidecar_settings(cluster), indent=1)
     *others, workload = manifests(
         "queue/kueue", cluster, upstream=list(_upstream(cluster, context)), files=files, metrics_port=_METRICS_PORT,
-        command=shipping.command(_SIDECAR), programs=programs.volume(KUEUE.name), programs_folder=shipping.FOLDER,
+        command=shipping.command(_SIDECAR), archive=programs.binary_data(),
+        programs=shipping.volume(KUEUE.name), programs_folder=shipping.FOLDER,
     )  # fmt: skip
     on_masters(cluster, workload)
     return *others, workload

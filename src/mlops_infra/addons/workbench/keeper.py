@@ -63,7 +63,8 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,
         rules=[UNSAVED_RULE], notes_map=NOTES_MAP, images_map=NEEDED_IMAGES, nodes=_nodes_with_caches(cluster),
         variables=reserve_variables(cluster), short_disk=SHORT_DISK, port=_METRICS_PORT,
-        command=shipping.command(_PROGRAM), programs=programs.volume("node-keeper"), programs_folder=shipping.FOLDER,
+        command=shipping.command(_PROGRAM), archive=programs.binary_data(),
+        programs=shipping.volume("node-keeper"), programs_folder=shipping.FOLDER,
     )  # fmt: skip
 
 

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import hashlib
-import io
 import os
 import re
-import stat
-import zipfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, version
@@ -25,6 +22,7 @@ from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.order import Inside
 from mlops_infra.pod.contract.recipe import StoredClient
 from mlops_infra.pod.jobs.children import derived_id
+from mlops_infra.pod.shipping import zip_files
 
 PACKAGES = (
     "typer>=0.29",
@@ -35,6 +33,7 @@ PACKAGES = (
     "cronsim>=2.6",
     "python-dotenv>=1.0",
     "poetry-core>=2.0",
+    "urllib3>=2.6,<2.9",
 )
 """Those of our dependencies that `mlops` needs inside a run."""
 _PARTS = (
@@ -66,17 +65,6 @@ def client_files() -> dict[str, bytes]:
     top = Path(__file__).parents[2]
     paths = sorted(path for pattern in _PARTS for path in top.glob(pattern))
     return {path.relative_to(top.parent).as_posix(): path.read_bytes() for path in paths}
-
-
-def zip_files(files: Mapping[str, bytes]) -> bytes:
-    """Returns a zip archive without the files' times, so that the same files always give the same digest."""
-    packed = io.BytesIO()
-    with zipfile.ZipFile(packed, "w") as archive:
-        for path, content in files.items():
-            entry = zipfile.ZipInfo(path)
-            entry.external_attr = (stat.S_IFREG | 0o644) << 16
-            archive.writestr(entry, content, zipfile.ZIP_DEFLATED, 1)
-    return packed.getvalue()
 
 
 @dataclass(frozen=True)

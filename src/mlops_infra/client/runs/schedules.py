@@ -183,7 +183,7 @@ def renew_schedule(session: Session, name: str) -> None:
 
 
 def _move_values_to_secret(session: Session, recipe: Recipe, name: str) -> Recipe:
-    """The CronJob of release 0.5 has the values of --env itself, and the renewed one will not."""
+    """Moves the values of --env to the Secret, for a CronJob that has them in its order."""
     if (secret := session.api("GET", f"secrets/{name}")) is None:
         raise InfraError(f"The Secret of {recipe.name} is missing", remedy="Create the schedule again.")
     recipe = with_credentials_tag(session, with_values_from(recipe, texts_of(secret)))
@@ -193,7 +193,10 @@ def _move_values_to_secret(session: Session, recipe: Recipe, name: str) -> Recip
 
 
 def store_programs(session: Session) -> None:
+    """Sends the archive of our programs, unless the namespace has it."""
     with suppress(ExistsError):
+        # This trial fails if it exists. Unlike a GET it downloads nothing, and needs no right to read ConfigMaps.
+        session.api("POST", "configmaps", objects.manifest("ConfigMap", objects.programs_name()), dryRun="All")
         session.api("POST", "configmaps", objects.programs())
 
 
@@ -221,7 +224,7 @@ def _cron_job(session: Session, name: str) -> Json | None:
 
 def _schedule(cron_job: Json, all_starters: Sequence[Json]) -> Schedule:
     name, spec = cron_job["metadata"]["labels"][SCHEDULE], cron_job["spec"]
-    # Not as an Order: `ps` of every release has to list the schedules of all others.
+    # Not as an Order, which refuses the fields that it does not know.
     order = json.loads(spec["jobTemplate"]["spec"]["template"]["metadata"]["annotations"][ORDER])
     starters = sorted((job for job in all_starters if job["metadata"]["labels"][STARTS] == name), key=age_order)
     times, zone, upcoming = [_time(job) for job in starters], spec.get("timeZone") or "UTC", ""

@@ -26,14 +26,14 @@ from mlops_infra.pod.contract.names import KEY_MAP
 from mlops_infra.pod.contract.order import Gpus
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.folder_mounts import mounted_folders
-from mlops_infra.pod.jobs.objects import own_program
+from mlops_infra.pod.jobs.objects import model_server, own_program
 from mlops_infra.pod.serving.switching import STORED, version_of
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
 _OF_THE_VERSION = ("image", "command", "workingDir", "envFrom", "resources")
 """The fields of the program's container that stay."""
 _FIRST_PROGRAMS = "first-programs"
-"""The volume with the model server of release 0.3. Today's needs packages that such a version lacks."""
+"""The volume with the model server of a version without a helper. Today's needs packages that such a version lacks."""
 
 
 def renewed_template(session: Session, deployment: Json, say: Callable[[str], None]) -> Json:
@@ -50,6 +50,9 @@ def renewed_template(session: Session, deployment: Json, say: Callable[[str], No
     spec["tolerations"] = _merged(old["spec"]["tolerations"], spec["tolerations"], "key")
     spec["volumes"] = _merged(old["spec"]["volumes"], spec["volumes"], "name")
     _keep_program(old["spec"]["containers"][0], spec["containers"][0])
+    if version.serving.program == "model":
+        server = spec["containers"][0]
+        server["command"] = model_server(server["command"][-1])
     fetch = spec["initContainers"][0]
     if has_helper(old):
         old_fetch = old["spec"]["initContainers"][0]
@@ -122,13 +125,13 @@ def _serving(session: Session, deployment: Json) -> Serving:
 
 
 def _options(session: Session, deployment: Json) -> Json:
-    """Raises InfraError if those of release 0.3 cannot be read: a later `--keep` would take a part for all."""
+    """Raises InfraError if those that only its run has cannot be read: a later `--keep` would take a part for all."""
     earlier = Earlier(session, deployment)
     if not earlier.is_complete:
         try:
             earlier.kept(EndpointOptions(), Options(), is_model=False)
         except InfraError as error:
-            remedy = "Try again. If its run was deleted in MLflow, release it again with `mlops serve`."
+            remedy = "Try again. If its run is deleted, run `mlops stop NAME --keep-keys`, and release it again."
             raise InfraError(error.brief, details=error.details, remedy=remedy) from None
     return earlier.values
 

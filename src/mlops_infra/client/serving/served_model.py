@@ -20,7 +20,7 @@ from mlops_infra.kube.objects import quantity
 from mlops_infra.pod.common.tracking import Tracking, artifact_path
 from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.contract.recipe import Needs, Recipe
-from mlops_infra.pod.jobs.objects import own_program
+from mlops_infra.pod.jobs.objects import model_server
 
 MODEL_PORT = 8080
 SERVER_PACKAGES = ("mlflow-skinny", "numpy", "pandas", "uvicorn", "uvloop", "httptools")
@@ -48,7 +48,7 @@ def model_recipe(  # noqa: PLR0917
         name=name, version=number, port=MODEL_PORT, batch=batch, cpus=recipe.cpus, gpus=recipe.gpus,
         memory=int(quantity(recipe.memory or 0)),
     )  # fmt: skip
-    command = own_program("model_server", served.to_json())
+    command = model_server(served.to_json())
     recipe = replace(recipe, command=command, model=path, tags={"mlops.command": f"models:/{model}/{number}"})
     if options.image:
         return recipe

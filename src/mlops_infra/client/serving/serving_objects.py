@@ -28,6 +28,7 @@ from mlops_infra.pod.jobs.objects import (
     own_program,
     plural,
     pod,
+    protect_programs,
     resources,
     site_variables,
 )
@@ -45,8 +46,6 @@ _ANNOTATIONS = {
     "proxy-request-buffering": "off",
     "proxy-body-size": f"{gateway.MOST_MEBIBYTES}m",
 }
-_COMPILED = {"PYTHONPYCACHEPREFIX": "/cache/compiled"}
-"""The image has no compiled standard library, and compiling it would be most of the start of our programs."""
 _STICKY = {"affinity": "cookie", "affinity-mode": "persistent", "session-cookie-name": "mlops_replica"}
 _GATEWAY_FILES, _SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/mlops/keys"
 
@@ -118,7 +117,7 @@ def subdomain(name: str, team: str) -> str:
 
 
 def gateway_image(settings: Settings) -> str:
-    """Returns the platform's image of HAProxy. One of release 0.3 names none."""
+    """Returns the platform's image of HAProxy. Stored settings may name none."""
     return settings.gateway_image or addon_images("workbench", None)["gateway"]
 
 
@@ -261,6 +260,7 @@ def _program(version: Version) -> Json:
     program |= program_probes(version.serving.start_timeout + version.serving.hang_timeout)
     program["workingDir"] = (CODE / recipe.folder).as_posix()
     program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)
+    protect_programs(program, needs_archive=version.serving.program == "model")
     program["volumeMounts"] += data_mounts(recipe)
     if recipe.needs:
         # Its environment has links into a cached one, which other versions share.
@@ -287,7 +287,7 @@ def _proxy(version: Version) -> Json:
 
 def _helper(version: Version, told: Gateway) -> Json:
     command = own_program("gateway_helper", told.to_json())
-    helper = container("helper", _own_image(version), command, _COMPILED, POD="metadata.name")
+    helper = container("helper", _own_image(version), command, {}, POD="metadata.name")
     helper["resources"] = {"requests": {"cpu": "10m", "memory": "32Mi"}}
     helper["volumeMounts"].append({"name": "sockets", "mountPath": _SOCKETS})
     if told.keys:
@@ -304,7 +304,7 @@ def _fetch(version: Version) -> Json:
     env = site_variables(settings, recipe) | for_s3
     env |= {OWN_LOGIN + key: text for key, text in settings.variables.items() if key.startswith("MLFLOW_")}
     command = own_program("fetch", version.stored, str(settings.cache_size), *recipe.data.values())
-    fetch = container("fetch", _own_image(version), command, env | _COMPILED, *_secrets(version), POD="metadata.name")
+    fetch = container("fetch", _own_image(version), command, env, *_secrets(version), POD="metadata.name")
     refer_to_secret(fetch, for_s3.keys() & version.in_secret, f"version-{version.id}")
     fetch["envFrom"].append({"prefix": OWN_LOGIN, "secretRef": {"name": SERVING_LOGIN}})
     fetch["terminationMessagePolicy"] = "FallbackToLogsOnError"

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import os
-from http.client import HTTPResponse
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError, URLError
+from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
+
+import urllib3
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.web import RequestError, Server, address
@@ -105,18 +108,15 @@ class Api:
         headers = {"Accept": "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"}
         return [json.loads(line) for line in self.server.request("GET", path, None, headers, timeout).splitlines()]
 
-    def stream(self, path: str, timeout: float) -> HTTPResponse:
-        """Returns an answer that can be read while it arrives. Raises OSError or HTTPException, as reading it does."""
+    @contextmanager
+    def stream(self, path: str, timeout: float) -> Iterator[urllib3.BaseHTTPResponse]:
+        """Yields an answer that can be read while it arrives. Raises OSError, as reading it does."""
         self._read_token()
         try:
-            return self.server.open("GET", path, None, {}, timeout)
+            with self.server.open("GET", path, None, {}, timeout) as answer:
+                yield answer
         except HTTPError as error:
-            error.close()
             raise OSError(f"the API responds with {error.code}") from None
-        except URLError as error:
-            if isinstance(error.reason, OSError):
-                raise error.reason from None
-            raise
 
     def _read_token(self) -> None:
         """Reads the token for each request, because the kubelet renews it."""

@@ -10,8 +10,6 @@ import json
 import re
 import socket
 import time
-from http.client import HTTPException
-from urllib.error import HTTPError
 from urllib.parse import urlsplit
 
 from mlops_infra.pod.common.web import RequestError, Server
@@ -48,9 +46,7 @@ class DirectTransfers:
             return None
         try:
             return self._transfer(route, content)
-        except (RequestError, OSError, HTTPException, ValueError, KeyError) as error:
-            if isinstance(error, HTTPError):
-                error.close()
+        except (RequestError, OSError, ValueError, KeyError):
             self._stores.clear()
             self._paused_until = time.monotonic() + _PAUSE
             return None

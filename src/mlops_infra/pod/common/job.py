@@ -10,7 +10,6 @@ from typing import NoReturn
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.lost_pods import free_lost_pods
 from mlops_infra.pod.contract.folders import folder_names
 from mlops_infra.pod.contract.jobs import (
     ID,
@@ -126,8 +125,6 @@ class Job:
             self.has_predecessors = self.has_predecessors or bool(earlier)
             refuse_another_eviction(earlier, self.size)
             if all(map(has_ended, earlier)):
-                # The node keepers of a platform before 0.5 do not do this.
-                free_lost_pods(self.api, earlier)
                 return
 
     def meet_peers(self) -> str:

@@ -5,23 +5,21 @@ The images have no S3 client, and another container would delay the start of a r
 
 from __future__ import annotations
 
-import base64
 import errno
 import io
 import re
 import shutil
-import threading
-import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from functools import cached_property
 from typing import BinaryIO, NamedTuple
-from urllib.parse import quote, unquote, unquote_plus, urlencode, urlsplit
-from urllib.request import getproxies, proxy_bypass
+from urllib.error import HTTPError
+from urllib.parse import quote, unquote_plus, urlencode, urlsplit
 from xml.etree import ElementTree
 
 from mlops_infra.common.s3_signature import region_of, signed
 from mlops_infra.common.tls import client_context
+from mlops_infra.pod.common.connections import Connections
 from mlops_infra.pod.common.web import RequestError, repeated
 
 
@@ -32,13 +30,21 @@ class Entry(NamedTuple):
 
 
 class Bucket:
-    """A bucket of the store that the AWS variables name. Each thread keeps a connection. Raises RequestError."""
+    """A bucket of the store that the AWS variables name. Raises RequestError."""
 
     def __init__(self, name: str, variables: Mapping[str, str], retry_seconds: float) -> None:
-        self._login, self._retry_seconds, self._own = dict(variables), retry_seconds, threading.local()
+        self._login = dict(variables)
+        self._retry_seconds = retry_seconds
         endpoint = variables.get("AWS_ENDPOINT_URL") or f"https://s3.{region_of(variables)}.amazonaws.com"
         self.url = f"{endpoint.rstrip('/')}/{name}"
         self._parts = urlsplit(self.url)
+
+    @cached_property
+    def _connections(self) -> Connections:
+        if self._parts.scheme != "https":
+            return Connections(None, uses_proxy=False, follows_redirects=False)
+        trust = client_context(self._login.get("AWS_CA_BUNDLE"))
+        return Connections(trust, uses_proxy=True, follows_redirects=False)
 
     def entries(self, prefix: str, page: int) -> Iterator[Entry]:
         query = {"encoding-type": "url", "list-type": "2", "max-keys": str(page), "prefix": prefix}
@@ -114,43 +120,21 @@ class Bucket:
         query, target = urlencode(sorted(fields.items()), quote_via=quote), into or io.BytesIO()
 
         def once() -> str:
-            connection = self._connection()
             if target.tell():
                 target.truncate(target.seek(0))
             has_key = self._login.get("AWS_SECRET_ACCESS_KEY") and self._login.get("AWS_ACCESS_KEY_ID")
             login = signed(self._login, self._parts.netloc, path, query, method=method, body=body) if has_key else {}
+            url = f"{self._parts.scheme}://{self._parts.netloc}{path}?{query}".rstrip("?")
             try:
-                connection.request(method, f"{path}?{query}".rstrip("?"), body or None, {**(headers or {}), **login})
-                if (answer := connection.getresponse()).status not in (200, 204, 206):
-                    said = re.search("<Message>([^<]*)", answer.read().decode(errors="replace"))
-                    raise RequestError(self.url, answer.status, said[1] if said else f"HTTP {answer.status}")
-                shutil.copyfileobj(answer, target, 2**20)
-                if answer.length:
-                    raise HTTPException("the download was interrupted")
-            except (OSError, HTTPException) as error:
-                connection.close()
-                if getattr(error, "errno", None) == errno.ENOSPC:
+                with self._connections.open(method, url, body or None, {**(headers or {}), **login}, 40) as answer:
+                    shutil.copyfileobj(answer, target, 2**20)
+            except HTTPError as error:
+                said = re.search("<Message>([^<]*)", error.read().decode(errors="replace"))
+                raise RequestError(self.url, error.code, said[1] if said else f"HTTP {error.code}") from None
+            except OSError as error:
+                if error.errno == errno.ENOSPC:
                     raise
                 raise RequestError(self.url, 0, str(error)) from None
-            return answer.getheader("ETag", "")
+            return answer.headers.get("ETag", "")
 
         return repeated(once, self._retry_seconds)
-
-    def _connection(self) -> HTTPConnection:
-        connection: HTTPConnection | None = getattr(self._own, "connection", None)
-        if connection:
-            return connection
-        host = self._parts.netloc
-        if self._parts.scheme == "https":
-            proxy = urlsplit("" if proxy_bypass(host) else getproxies().get("https", ""))
-            user, _, through = proxy.netloc.rpartition("@")
-            trust = client_context(self._login.get("AWS_CA_BUNDLE"))
-            connection = HTTPSConnection(through or host, timeout=40, context=trust)
-            if through:
-                login = {"Proxy-Authorization": f"Basic {base64.b64encode(unquote(user).encode()).decode()}"}
-                connection.set_tunnel(host, headers=login if user else {})
-        else:
-            connection = HTTPConnection(host, timeout=40)
-        self._own.connection = connection
-        weakref.finalize(self, connection.close)
-        return connection

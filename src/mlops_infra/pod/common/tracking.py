@@ -23,7 +23,7 @@ IDLE_TAG = "mlops.stopped_as_idle"
 DAMAGED_CODE = "mlops.damaged_code"
 """The tag of a run whose stored code was changed or incomplete. The next submission then sends all of its own."""
 PROOF_TAG = "mlops.proof"
-"""The tag with a run's `Identity.proof`. The runs of releases up to 0.5 have none."""
+"""The tag with a run's `Identity.proof`. A stored run may have none."""
 PROOF_HEADER = "Mlops-Proof"
 _ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"
 

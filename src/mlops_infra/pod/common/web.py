@@ -5,20 +5,20 @@ from __future__ import annotations
 import errno
 import json
 import shutil
-import ssl
 import time
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import cache
-from http.client import HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 from urllib.error import HTTPError
 from urllib.parse import urlencode
-from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
+
+import urllib3
 
 from mlops_infra.common.tls import REFUSED, client_context, is_certificate_refused
+from mlops_infra.pod.common.connections import Connections
 
 _Answer = TypeVar("_Answer")
 
@@ -72,9 +72,8 @@ class Server:
 
     def __post_init__(self) -> None:
         # Loading the system's CAs takes longer than a request.
-        is_tls = self.url.startswith("https:")
-        trust = client_context(self.ca_file) if is_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._opener = build_opener(HTTPSHandler(context=trust), ProxyHandler(None if self.uses_proxy else {}))
+        trust = client_context(self.ca_file) if self.url.startswith("https:") else None
+        self._connections = Connections(trust, uses_proxy=self.uses_proxy)
 
     def call(
         self, method: str, path: str, /, body: object = None, kind: str = "application/json", **query: object
@@ -103,22 +102,19 @@ class Server:
             with self.open(method, path, content, {"Content-Type": "application/json", **headers}, timeout) as answer:
                 return answer.read()
         except HTTPError as error:
-            with error:
-                said = " ".join(error.read(400).decode(errors="replace").split())
+            said = " ".join(error.read(400).decode(errors="replace").split())
             raise RequestError(asked, error.code, f"HTTP {error.code} {said}") from None
-        except (OSError, HTTPException) as error:
+        except OSError as error:
             raise RequestError(asked, 0, str(error)) from None
 
     def open(
         self, method: str, path: str, content: bytes | BinaryIO | None, headers: Mapping[str, str], timeout: float
-    ) -> HTTPResponse:
-        """Sends a request once, and returns the unread answer. Raises the errors of urllib."""
+    ) -> AbstractContextManager[urllib3.BaseHTTPResponse]:
+        """Sends a request once, as `Connections.open` does."""
         sent = {**self.headers, **headers}
         if self.authorization:
             sent["Authorization"] = self.authorization
-        asked = Request(self.url + path, content, sent, method=method)  # noqa: S310
-        answer: HTTPResponse = self._opener.open(asked, timeout=timeout)
-        return answer
+        return self._connections.open(method, self.url + path, content, sent, timeout)
 
     def _once(self, method: str, path: str, body: bytes | Path | None, kind: str, to: Path | None) -> bytes:
         size = body.stat().st_size if isinstance(body, Path) else len(body or b"")
@@ -128,18 +124,16 @@ class Server:
             target = to and files.enter_context(to.open("wb"))
             try:
                 # MLflow answers an upload only when it has passed the file on to the object store.
-                answer = files.enter_context(self.open(method, path, content, headers, timeout=20 + size / 2**20))
-                if not target:
-                    return bytes(answer.read())
-                shutil.copyfileobj(answer, target, 2**20)
+                with self.open(method, path, content, headers, timeout=20 + size / 2**20) as answer:
+                    if not target:
+                        return answer.read()
+                    shutil.copyfileobj(answer, target, 2**20)
             except HTTPError as error:
                 raise RequestError(self.url, error.code, _message(error)) from None
-            except (OSError, HTTPException) as error:
-                if getattr(error, "errno", None) == errno.ENOSPC:
+            except OSError as error:
+                if error.errno == errno.ENOSPC:
                     raise
                 raise RequestError(self.url, 0, _reason(error)) from None
-            if answer.length:
-                raise RequestError(self.url, 0, "the download was interrupted")
             return b""
 
 
@@ -163,6 +157,6 @@ def _reason(error: Exception) -> str:
 
 
 def _message(error: HTTPError) -> str:
-    with error, suppress(OSError, HTTPException, ValueError, KeyError, TypeError):
+    with suppress(ValueError, KeyError, TypeError):
         return str(json.load(error)["message"])
     return f"HTTP {error.code} {error.reason}"

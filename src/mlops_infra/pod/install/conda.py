@@ -15,6 +15,7 @@ from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.tls import REFUSED
 from mlops_infra.pod.common.job import DISK_REMEDY, RunError
@@ -145,9 +146,8 @@ class Micromamba:
         with tarfile.open(fileobj=BytesIO(package)) as files:
             content = files.extractfile("bin/micromamba")
             assert content
-            (staged := program.with_suffix(".new")).write_bytes(content.read())
-        staged.chmod(0o755)
-        return staged.replace(program)
+            write_atomically(program, content.read(), 0o755)
+        return program
 
 
 def activation(environment: Path) -> dict[str, str]:

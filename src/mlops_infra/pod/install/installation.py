@@ -171,7 +171,7 @@ class Installation:
                 environment.create(prefix)
             self._install(installer, locked, prefix)
 
-        # The first word keeps these apart from those of release 0.3, which its runs change.
+        # The first word keeps these apart from the cached environments that runs use in place, and so change.
         key = f"cloned {of_conda or sys.version}{environment.shared_part(locked)}{installer.variant}"
         return cache.environment_for(key, install, cache.CACHE, self.say)
 

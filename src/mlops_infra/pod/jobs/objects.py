@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import shlex
 from collections.abc import Iterable, Mapping
@@ -52,6 +51,8 @@ GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
 RETRIES = 20
 """How often a run may lose its node."""
+_COMPILED = "/cache/compiled"
+"""The node's compiled files of our programs, and of the standard library, which the image has only as source."""
 _VARIABLES = {
     # torch asks for the user's name, and a replica's user ID has none in /etc/passwd.
     "USER": "mlops",
@@ -86,11 +87,14 @@ def _programs() -> Programs:
 
 
 @cache
+def programs_name() -> str:
+    """Returns the name of their ConfigMap. Each version of the programs has its own, so pods keep theirs."""
+    return f"mlops-programs-{_programs().digest[:10]}"
+
+
 def programs() -> Json:
-    """Returns the ConfigMap with our programs. Each version of them has its own, so all versions of `mlops` work."""
-    files = _programs().files
-    digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()[:10]
-    return manifest("ConfigMap", f"mlops-programs-{digest}", immutable=True, data=files)
+    """Returns the ConfigMap with our programs."""
+    return manifest("ConfigMap", programs_name(), immutable=True, binaryData=_programs().binary_data())
 
 
 def site_variables(settings: Settings, recipe: Recipe) -> dict[str, str]:
@@ -121,9 +125,19 @@ def container(
 
 def own_program(module: str, *arguments: str) -> list[str]:
     """Returns the command for a module of the package `pod`."""
-    # The image has no compiled standard library, and compiling it is most of the agent's start.
-    compiled_in = "/cache/compiled" if module == "agent" else ""
-    return shipping.command(f"mlops_infra.pod.{module}", *arguments, compiled_in=compiled_in)
+    return shipping.command(f"mlops_infra.pod.{module}", *arguments, compiled_in=_COMPILED)
+
+
+def model_server(served: str) -> list[str]:
+    """Returns the command that serves a model with the user's packages. `served` is a ServedModel as JSON."""
+    return shipping.command_without_libraries("mlops_infra.pod.model_server", served)
+
+
+def protect_programs(program: Json, *, needs_archive: bool = False) -> None:
+    """Keeps the container of a user's program from changing the compiled files that our containers run."""
+    mounts = [mount for mount in program["volumeMounts"] if needs_archive or mount["name"] != "programs"]
+    mounts.append({"name": "cache", "mountPath": _COMPILED, "subPath": "compiled", "readOnly": True})
+    program["volumeMounts"] = mounts
 
 
 def resources(recipe: Recipe, gpus: Gpus, cpus: float, memory: str) -> Json:
@@ -160,7 +174,7 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
             # The default of 64 MiB is too small for a DataLoader's batches.
             {"name": "shm", "emptyDir": {"medium": "Memory"}},
             {"name": "site", "configMap": {"name": SETTINGS_MAP}},
-            _programs().volume(programs()["metadata"]["name"]),
+            shipping.volume(programs_name()),
         ],
     }
     return {"metadata": {"labels": {**labels, PROGRAMS: RELEASE}, "annotations": {}}, "spec": spec}
@@ -299,6 +313,7 @@ def _program(order: Order, settings: Settings, grace: int) -> Json:
     program["resources"] = resources(recipe, order.placement, 0.5, order.placement.memory or "1Gi")
     if recipe.image:
         program["imagePullPolicy"] = pull_policy(recipe.image)
+    protect_programs(program)
     mounts = program["volumeMounts"]
     mounts += ({"name": name, "mountPath": path} for name, path in settings.claims.items())
     if recipe.needs:

@@ -1,7 +1,7 @@
 """What a release does about the weights in the store: it checks the room, and deletes the copies that nothing keeps.
 
 Its notes are empty objects, which a full bucket still accepts. A copy is deleted only if it has two of them: `made`,
-which those of release 0.4 lack, and `dropped`, which those of a stopped endpoint lack.
+which a stored copy may lack, and `dropped`, which those of a stopped endpoint lack.
 """
 
 from __future__ import annotations
@@ -200,12 +200,7 @@ class StoredWeights:
 
 def _exceeded_limits(tracking: Tracking, size: int) -> dict[str, str]:
     """Returns each limit that so many more bytes would exceed, with the setting that raises it."""
-    try:
-        usage = tracking.server.call("GET", USAGE_ROUTE)
-    except RequestError as error:
-        if error.status not in (403, 404):
-            raise
-        return {}  # A platform of release 0.4 reports no room.
+    usage = tracking.server.call("GET", USAGE_ROUTE)
     in_quota = usage["in_quota"]
     if in_quota is None and usage["quota"] is not None:
         in_quota = max(usage["quota"] - usage["bucket"], 0)

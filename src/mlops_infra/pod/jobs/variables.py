@@ -43,7 +43,7 @@ def without_values(recipe: Recipe) -> Recipe:
 
 
 def with_values_from(recipe: Recipe, entries: Mapping[str, str]) -> Recipe:
-    """Undoes `without_values`. The order of a schedule of release 0.5 has the values itself."""
+    """Undoes `without_values`. The stored order of a schedule may have the values itself."""
     return replace(recipe, env={name: entries.get(_PREFIX + name, value) for name, value in recipe.env.items()})
 
 

@@ -6,15 +6,16 @@ import hashlib
 import os
 import re
 from collections.abc import Callable, Iterator
-from http.client import HTTPException, HTTPResponse
+from contextlib import contextmanager
 from threading import Event
-from typing import Any
 from urllib.error import HTTPError
-from urllib.parse import quote, urlsplit
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
+from urllib.parse import quote
+
+from urllib3 import BaseHTTPResponse
 
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.tls import client_context
+from mlops_infra.pod.common.connections import Connections
 from mlops_infra.pod.common.job import RunError, StoppedError
 from mlops_infra.pod.common.s3 import Bucket, Entry
 from mlops_infra.pod.common.web import RequestError
@@ -27,16 +28,6 @@ _PARTS_IN_A_RANGE = 128
 """The hub refuses to send a very large file in one piece."""
 _WINDOW = 300
 """The seconds after which the hub's rate limit begins anew."""
-
-
-class _Redirects(HTTPRedirectHandler):
-    """Keeps the token from the other hosts to which the hub sends a download."""
-
-    def redirect_request(self, req: Request, *arguments: Any) -> Request | None:
-        new = super().redirect_request(req, *arguments)
-        if new and urlsplit(new.full_url)[:2] != urlsplit(req.full_url)[:2]:
-            new.remove_header("Authorization")
-        return new
 
 
 def copy_weights(weights: Weights, say: Callable[[str], None], stopping: Event) -> None:
@@ -104,10 +95,10 @@ def _parts(url: str, size: int, pause: Callable[[Exception, int], None]) -> Iter
                 while done < end:
                     wanted = min(_PART, size - done)
                     if len(part := answer.read(wanted)) < wanted:
-                        raise HTTPException("the download was interrupted")
+                        raise OSError("the download was interrupted")
                     yield part
                     done, failures = done + wanted, 0
-        except (OSError, HTTPException) as error:
+        except OSError as error:
             status = error.code if isinstance(error, HTTPError) else 0
             if status in (401, 403, 404):
                 raise RunError(f"{url} is refused with {status}.", GATED_REMEDY) from None
@@ -128,13 +119,13 @@ def _seconds_until_reset(error: HTTPError) -> int:
     return min(int(found[1]), _WINDOW) + 1 if found else _WINDOW // (_ATTEMPTS - 2)
 
 
-def _open(url: str, start: int, end: int) -> HTTPResponse:
+@contextmanager
+def _open(url: str, start: int, end: int) -> Iterator[BaseHTTPResponse]:
     headers = {"Range": f"bytes={start}-{end - 1}"}
     if (token := os.environ.get("HF_TOKEN", "").strip()) and url.startswith("https:"):
         headers["Authorization"] = f"Bearer {token}"
-    opener = build_opener(_Redirects, HTTPSHandler(context=client_context()))
-    answer: HTTPResponse = opener.open(Request(url, headers=headers), timeout=60)  # noqa: S310
-    # A mirror may not know ranges.
-    while answer.status == 200 and start and (skipped := answer.read(min(_PART, start))):
-        start -= len(skipped)
-    return answer
+    with Connections(client_context(), uses_proxy=True).open("GET", url, None, headers, timeout=60) as answer:
+        # A mirror may not know ranges.
+        while answer.status == 200 and start and (skipped := answer.read(min(_PART, start))):
+            start -= len(skipped)
+        yield answer

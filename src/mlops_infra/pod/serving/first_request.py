@@ -85,7 +85,8 @@ class FirstRequest:
         form = head.encode() + sound.getvalue() + f"\r\n--{_BOUNDARY}--\r\n".encode()
         headers = {"Content-Type": f"multipart/form-data; boundary={_BOUNDARY}"}
         try:
-            Server(self._url).open("POST", TRANSCRIPTIONS, form, headers, LONGEST_WAIT).close()
+            with Server(self._url).open("POST", TRANSCRIPTIONS, form, headers, LONGEST_WAIT):
+                return
         except HTTPError as error:
             with error:
                 said = error.read(400).decode(errors="replace")

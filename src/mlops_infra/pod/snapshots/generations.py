@@ -8,8 +8,8 @@
     kept-RANK-GENERATION       an empty mark: the restart has not taken this last list, so no pod deletes it
     late-TIME[-RANK]/          the files that came too late for a restart, laid out like the artifacts of a run
 
-A generation is the number of the run's attempt, followed by eight digits for the round. Release 0.4 had no rounds and
-no marks. Its readers take the highest generation of each rank, and ignore the marks.
+A generation is the number of the run's attempt, followed by eight digits for the round. A stored run may also have
+generations without rounds, and no marks. There the highest generation of each rank counts.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def round_of(generation: int) -> int:
 
 
 def has_rounds(generation: int) -> bool:
-    """Whether it is not of release 0.4, whose generation was its pod's time in seconds, as an attempt is now."""
+    """Whether it has the digits of a round. The other stored form is only the time of a pod in seconds."""
     return generation >= 10**12
 
 
@@ -108,7 +108,7 @@ def all_parts(names: Collection[str]) -> list[Parts]:
     stored = generations(names)
     count = max((int(name[1]) for name in map(_COPIES.fullmatch, names) if name), default=1)
     if count == 1 and stored.keys() - {0}:
-        # The copies of release 0.4 committed separately.
+        # Under generations without rounds each copy has committed separately.
         latest = {rank: numbers[-1] for rank, numbers in stored.items()}
         return [Parts(max(latest.values()), latest)]
     found: dict[int, dict[int, int]] = {}

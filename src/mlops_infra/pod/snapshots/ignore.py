@@ -1,4 +1,7 @@
-"""The patterns of `.mlopsignore`, which has the syntax of `.gitignore`. Neither git nor a library is in every image."""
+"""The patterns of `.mlopsignore`, which has the syntax of `.gitignore`.
+
+Not every image has git. The library pathspec lets `!sub/` in an inner file bring back the ignored files below `sub`.
+"""
 
 from __future__ import annotations
 

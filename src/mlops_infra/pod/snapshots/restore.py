@@ -122,7 +122,7 @@ def restore(
 
 
 def fetch_plain_files(tracking: Tracking, artifacts: str, top: Path) -> list[str]:
-    """Downloads the results of a run of release 0.3, which stored each file by itself. Returns their paths."""
+    """Downloads the results of a run that has each file as an artifact of its own. Returns their paths."""
     remote = f"{artifacts}/outputs"
     names = [own_name(name) for name in tracking.files(remote)]
     in_parallel(lambda name: tracking.download(f"{remote}/{stored_name(name)}", top / name), names)
@@ -154,7 +154,7 @@ def fetch_code(tracking: Tracking, code: str, top: Path, cache: Path | None = No
 
 
 def _fetch_code_archive(tracking: Tracking, code: str, top: Path) -> None:
-    """Unpacks code as release 0.3 has stored it: EXPERIMENT/code/DIGEST/code.tar.gz.
+    """Unpacks code that is stored as one archive: EXPERIMENT/code/DIGEST/code.tar.gz.
 
     It becomes a list first, which checks its paths. `tarfile` can do that only from Python 3.11.4 on.
     """

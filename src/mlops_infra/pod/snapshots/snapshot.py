@@ -31,7 +31,7 @@ FILE, FOLDER, LINK = "file", "folder", "link"
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _LARGEST_LIST, _LONGEST_PATH = 2**29, 8192
 _LATER_FIELDS = ("in_place", "began")
-"""They are in a second member of the gzip file. Release 0.4 reads only the first, and refuses unknown fields there."""
+"""They are in a second member of the gzip file. Readers of the first member refuse unknown fields there."""
 _ELSEWHERE = "project-files"
 _SHOWN_HOME = "home-files"
 _ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}

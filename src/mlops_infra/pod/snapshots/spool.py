@@ -14,7 +14,7 @@ It outlasts its pod. The pod holds a lock on it, and the node keeper saves what 
     saved          a mark: nothing is left to store
     reusable-*     lists of stored files that the run's next pod can take from work/
 
-The spools of releases up to 0.5 have no proof. Those of 0.4 end with `end`, as ours do on a platform of that release.
+A stored spool may have no proof, and may have only the files up to `end`.
 """
 
 from __future__ import annotations

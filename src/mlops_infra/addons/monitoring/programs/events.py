@@ -9,8 +9,10 @@ import json
 import sys
 import time
 from collections import Counter
-from http.client import HTTPException, HTTPResponse
+from contextlib import AbstractContextManager
 from urllib.parse import urlencode
+
+from urllib3 import BaseHTTPResponse
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
@@ -23,7 +25,7 @@ Counts = dict[str, tuple[str, int]]
 """For the uid of each event, this has its labels and how often it was reported."""
 
 
-def get(query: Json) -> HTTPResponse:
+def get(query: Json) -> AbstractContextManager[BaseHTTPResponse]:
     return Api().stream(f"/api/v1/events?{urlencode(query)}", timeout=WATCH_SECONDS + 30)
 
 
@@ -81,7 +83,7 @@ def main() -> None:
     while True:
         try:
             events.follow()
-        except (OSError, HTTPException, ValueError) as error:
+        except (OSError, ValueError) as error:
             events.counts = None
             sys.stderr.write(f"cannot read the events, trying again: {error!r}\n")
         time.sleep(3)

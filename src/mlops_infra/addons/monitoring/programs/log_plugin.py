@@ -10,7 +10,6 @@ import signal
 import sys
 import tarfile
 import tempfile
-import time
 import urllib.request
 from base64 import b64encode
 from contextlib import suppress
@@ -18,6 +17,7 @@ from http.client import HTTPException
 from urllib.error import HTTPError
 
 from mlops_infra.common.tls import client_context
+from mlops_infra.common.waiting import tries
 
 SECONDS = 180
 PAUSES = (1, 4, 10, 20, 25)
@@ -44,14 +44,14 @@ def install(url: str, sha256: str, plugins: str) -> None:
 
 
 def install_with_retries(*arguments: str) -> None:
-    for pause in PAUSES:
+    for is_last in tries(PAUSES):
         try:
-            return install(*arguments)
+            install(*arguments)
         except (OSError, HTTPException) as error:
-            if isinstance(error, HTTPError) and error.code < 500 and error.code != 429:
+            if is_last or (isinstance(error, HTTPError) and error.code < 500 and error.code != 429):
                 raise
-            time.sleep(pause)
-    return install(*arguments)
+        else:
+            return
 
 
 def too_slow(*_: object) -> None:

@@ -7,7 +7,6 @@ import logging
 import sys
 import threading
 import time
-from http.client import HTTPException
 from pathlib import Path
 
 from mlops_infra.addons.policies.programs.rules import PREFIX, USERS, Settings, wanted_policies
@@ -82,7 +81,7 @@ def _watch(api: Api, path: str, changed: threading.Event) -> None:
             with api.stream(f"{path}?watch=1&timeoutSeconds={_WATCH_SECONDS}", _WATCH_SECONDS + 30) as events:
                 for _ in events:
                     changed.set()
-        except (OSError, HTTPException) as error:
+        except OSError as error:
             log.warning("the watch of %s has ended: %s", path, error)
             time.sleep(_RETRY_SECONDS)
         changed.set()

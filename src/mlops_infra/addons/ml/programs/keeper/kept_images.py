@@ -93,7 +93,7 @@ def delete_of_team(api: Api, settings: Json, team: str) -> None:
     """Deletes the images of a former team, except those that other teams may run."""
     rules = settings["registry"]
     if team in settings["teams"] or team not in rules["owners"]:
-        return  # The images of a team that left under release 0.5 are common ones.
+        return  # The images of a team that is not among the owners are common ones.
     registry = _registry(api, settings)
     for repository in list(registry.repositories()):
         is_shared = any(re.fullmatch(pattern, repository) for pattern in rules["shared"])

@@ -116,7 +116,8 @@ def basic(login: str) -> dict[str, str]:
 @contextmanager
 def all_grants(api: Api) -> Iterator[list[Grant]]:
     """Yields the grants and the logins of runs under a lock: with an older list, one caller would undo another."""
-    with Path(__file__).open("rb") as lock:
+    # The interpreter is a file that all processes of the container share, and that `up` does not replace.
+    with Path(sys.executable).open("rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         grants = [Grant(*text_of(secret, "login").split()) for secret in api.items(path_of("secrets"), LABEL)]
         for secret in api.items(path_of("secrets"), RUN_LABEL):

@@ -1,6 +1,7 @@
 """The folder `outputs` among a run's artifacts, as its last snapshots have it. It needs nothing of MLflow."""
 
 import marshal
+import os
 import re
 import signal
 import subprocess
@@ -26,7 +27,7 @@ _LARGEST_TREE, _CACHE_SIZE, _LEAST_WEIGHT = 2**24, 2**24 + 2**23, 2**14
 """In bytes of `marshal`, about 50 for a file. In memory a tree takes five times as much."""
 _WAIT_SECONDS = 15
 _PROGRAMS = Path(__file__).parents[5]
-"""The folder that has the package `mlops_infra`."""
+"""The archive that has the package `mlops_infra`."""
 _RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")
 
 
@@ -190,8 +191,9 @@ class View:
             if (room := room - len(contents[rank])) < 0:
                 return too_large
         program = [sys.executable, "-S", "-m", outputs_tree.__name__]
+        variables = os.environ | {"PYTHONPATH": str(_PROGRAMS)}
         done = subprocess.run(
-            program, input=marshal.dumps(contents), stdout=subprocess.PIPE, cwd=_PROGRAMS, check=False
+            program, input=marshal.dumps(contents), stdout=subprocess.PIPE, cwd="/", env=variables, check=False
         )
         if done.returncode == outputs_tree.DAMAGED:
             return _Known(version, {}, done.stdout.decode())

@@ -56,7 +56,7 @@ class _Removal:
         self._kept_packs: set[str] = set()
 
     def add(self, folder: str) -> None:
-        # Release 0.3 has stored each file by itself.
+        # A run without snapshots has each file as an object of its own.
         for item in self._bucket.starting_with(f"{folder}/outputs/"):
             name = own_name(item.path.removeprefix(f"{folder}/outputs/"))
             if self._match(name, f"outputs/{name}"):

@@ -1,0 +1,114 @@
+"""Connections to HTTP servers, which stay open between requests that follow each other closely."""
+
+from __future__ import annotations
+
+import copy
+import io
+import ssl
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from http.client import IncompleteRead
+from typing import BinaryIO
+from urllib.error import HTTPError
+from urllib.parse import unquote, urljoin, urlsplit
+from urllib.request import getproxies, proxy_bypass
+
+import urllib3
+
+_LONGEST_IDLE = 4
+"""Seconds. uvicorn closes a connection after five, and one to a lost node would fail only with its timeout."""
+_MOST_KEPT = 16
+
+
+class Connections:
+    """A pool for several threads. `trust` is needed for https. `uses_proxy` obeys the variables for proxies."""
+
+    def __init__(self, trust: ssl.SSLContext | None, *, uses_proxy: bool, follows_redirects: bool = True) -> None:
+        self._trust = trust
+        self._uses_proxy = uses_proxy
+        self._most_redirects = 10 if follows_redirects else 0
+        self._managers: dict[str, urllib3.PoolManager] = {}
+        self._last_used = 0.0
+
+    @contextmanager
+    def open(
+        self, method: str, url: str, content: bytes | BinaryIO | None, headers: Mapping[str, str], timeout: float
+    ) -> Iterator[urllib3.BaseHTTPResponse]:
+        """Sends a request once, and yields the unread answer. Only a GET can follow redirects.
+
+        Raises HTTPError for a status from 300 on. Any other failure is an OSError, also while the answer is read.
+        """
+        if time.monotonic() - self._last_used > _LONGEST_IDLE:
+            self._managers = {}
+        try:
+            answer = self._send(method, url, content, headers, timeout)
+            for _ in range(self._most_redirects):
+                if method != "GET" or not (location := answer.get_redirect_location()):
+                    break
+                answer.drain_conn()
+                target = urljoin(url, location)
+                if urlsplit(target)[:2] != urlsplit(url)[:2]:
+                    headers = {name: value for name, value in headers.items() if name not in ("Authorization", "Host")}
+                url = target
+                answer = self._send(method, url, None, headers, timeout)
+            with answer:
+                if answer.status >= 300:
+                    said = io.BytesIO(answer.read(2**20))
+                    raise HTTPError(url, answer.status, answer.reason or "", answer.headers, said)  # type: ignore[arg-type]
+                yield answer
+        except urllib3.exceptions.HTTPError as error:
+            # The other connections may lead to the same lost server.
+            self._managers = {}
+            raise _cause_of(error) from error
+        self._last_used = time.monotonic()
+
+    def _send(
+        self, method: str, url: str, content: bytes | BinaryIO | None, headers: Mapping[str, str], timeout: float
+    ) -> urllib3.BaseHTTPResponse:
+        parts = urlsplit(url)
+        proxy = ""
+        if self._uses_proxy and not proxy_bypass(parts.netloc):
+            proxy = getproxies().get(parts.scheme, "")
+        # The manager itself would remove `..` from the path, which can be part of a key in S3.
+        pool = self._manager(proxy).connection_from_url(url)
+        target = url if proxy and parts.scheme == "http" else url.removeprefix(f"{parts.scheme}://{parts.netloc}")
+        return pool.urlopen(
+            method,
+            target or "/",
+            content,
+            headers,
+            timeout=timeout,
+            retries=False,
+            redirect=False,
+            assert_same_host=False,
+            preload_content=False,
+            decode_content=False,
+        )
+
+    def _manager(self, proxy: str) -> urllib3.PoolManager:
+        if known := self._managers.get(proxy):
+            return known
+        if proxy:
+            user, _, address = urlsplit(proxy if "://" in proxy else f"//{proxy}").netloc.rpartition("@")
+            login = urllib3.make_headers(proxy_basic_auth=unquote(user, "latin-1") or None)
+            manager: urllib3.PoolManager = urllib3.ProxyManager(
+                f"http://{address}", proxy_headers=login, maxsize=_MOST_KEPT, ssl_context=self._trust
+            )
+        else:
+            manager = urllib3.PoolManager(maxsize=_MOST_KEPT, ssl_context=self._trust)
+        self._managers[proxy] = manager
+        return manager
+
+
+def _cause_of(error: BaseException) -> OSError:
+    """Returns the error of the socket or of TLS behind one of urllib3, whose own text names its classes."""
+    while isinstance(error, urllib3.exceptions.HTTPError) and not isinstance(error, IncompleteRead):
+        causes = [cause for cause in (error.__cause__, *error.args) if isinstance(cause, Exception)]
+        if not causes:
+            break
+        error = causes[0]
+    if isinstance(error, IncompleteRead):
+        return OSError("the download was interrupted")
+    # The original would become its own cause.
+    return copy.copy(error) if isinstance(error, OSError) else OSError(str(error))
