@@ -70,6 +70,11 @@ def test_a_proxy_gets_the_whole_address_and_its_login(site, monkeypatch):
     ]
 
 
+def test_a_callers_header_replaces_the_default_in_any_case(site):
+    Server(site.url).request("GET", "/", None, {"content-type": "text/plain"}, timeout=20)
+    assert site.asked[0][1].get_all("Content-Type") == ["text/plain"]
+
+
 def test_the_dots_in_a_key_stay(site):
     Bucket("bucket", {"AWS_ENDPOINT_URL": site.url}, 0).delete("a/../b")
     assert site.asked[0][0] == "/bucket/a/../b"

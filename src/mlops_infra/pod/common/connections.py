@@ -39,6 +39,8 @@ class Connections:
 
         Raises HTTPError for a status from 300 on. Any other failure is an OSError, also while the answer is read.
         """
+        # Of two names that differ only in case, the later one counts. Sending both would break a signature.
+        headers = {name.title(): value for name, value in headers.items()}
         if time.monotonic() - self._last_used > _LONGEST_IDLE:
             self._managers = {}
         try:
