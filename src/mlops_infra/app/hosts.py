@@ -9,11 +9,11 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from shlex import join
-from typing import TypeVar
 
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import bastion_target, targets, transport_of
+from mlops_infra.engine.connect import in_threads
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.transport import Target
 from mlops_infra.transport.errors import HostKeyChanged, TransportError
@@ -124,7 +124,7 @@ def ping(transport: SshTransport, hosts: Mapping[str, Target]) -> list[Pinged]:
         way = "password" if session.root_method == "ask" else session.root_method
         return Pinged(target, way, (connected - started) * 1000, (ended - connected) * 1000)
 
-    return _on_all(one, hosts.values())
+    return in_threads(one, hosts.values())
 
 
 def run_everywhere(
@@ -217,7 +217,7 @@ def show_keys(
             return Shown(target, KeyState.UNREACHABLE, problem=error)
         return _compare(target, key, pinned, confirmed)
 
-    return _on_all(one, hosts)
+    return in_threads(one, hosts)
 
 
 def _compare(target: Target, key: HostKey, pinned: Sequence[HostKey], confirmed: Sequence[str]) -> Shown:
@@ -271,14 +271,3 @@ def exit_code(good: int, unreachable: int, total: int) -> ExitCode:
     if unreachable == total:
         return ExitCode.UNREACHABLE
     return ExitCode.PARTLY if good else ExitCode.FAILED
-
-
-T = TypeVar("T")
-
-
-def _on_all(one: Callable[[Target], T], hosts: Iterable[Target]) -> list[T]:
-    found = list(hosts)
-    if not found:
-        return []
-    with ThreadPoolExecutor(min(256, len(found)), thread_name_prefix="host") as pool:
-        return list(pool.map(one, found))

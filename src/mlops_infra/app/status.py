@@ -15,7 +15,6 @@ from mlops_infra.core import (
     Facts,
     HostProblem,
     Probe,
-    Stat,
     StatFact,
     Unit,
     UnitFact,
@@ -23,7 +22,7 @@ from mlops_infra.core import (
 from mlops_infra.core.facts import Absent
 from mlops_infra.core.foreign_work import ForeignWork
 from mlops_infra.doctor.probes import parse_backends
-from mlops_infra.engine.observation import Observation
+from mlops_infra.engine.observation import ETCD_MANIFEST, Observation
 from mlops_infra.kube import node as kube
 from mlops_infra.kube.ingress_service import INGRESS_LB, assigned_address
 from mlops_infra.model.cluster import Cluster
@@ -39,7 +38,6 @@ from mlops_infra.phases.lifecycle.outage import maintained
 __all__ = ["Backend", "Balancer", "Member", "Node", "Status", "orphans_of", "status_of", "status_probes"]
 
 HAPROXY = Unit("haproxy.service")
-ETCD_MANIFEST = Stat("/etc/kubernetes/manifests/etcd.yaml")
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from contextlib import closing
 from dataclasses import dataclass
 
 from mlops_infra.app.change import Person
-from mlops_infra.app.hosts import KeyState, Shown, changed_problem, chosen, pin, show_keys, transport_of
+from mlops_infra.app.hosts import KeyState, Shown, changed_problem, chosen, exit_code, pin, show_keys, transport_of
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import ExitCode, UsageError
 
@@ -35,12 +35,7 @@ class Trusted:
     @property
     def exit_code(self) -> ExitCode:
         """1 and 4 where no key was pinned, 3 where some were."""
-        missing = self.refused + self.unreachable
-        if not missing:
-            return ExitCode.DONE
-        if missing < len(self.keys):
-            return ExitCode.PARTLY
-        return ExitCode.FAILED if self.refused else ExitCode.UNREACHABLE
+        return exit_code(len(self.keys) - self.refused - self.unreachable, self.unreachable, len(self.keys))
 
 
 def trust(

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from mlops_infra.common.waiting import tries
 from mlops_infra.core import API, Change, Event, EventKind, Facts, Outcome, Probe, Step, StepId, StepResult, Unknown
 from mlops_infra.engine.errors import InDoubt, VerifyFailed, action_failed
 from mlops_infra.engine.exchange import Exchanges
@@ -238,15 +239,14 @@ class GroupRun:
             )
         names = ", ".join(step.phase for step in group.steps if step.id in wanted)
         written = {p for step in group.steps for r in step.resources if r.id in changed for p in r.probes()}
-        result = self.send(self.batch(names, tuple(changes)), group.steps[0].id, written)
-        for pause in WRITE_PAUSES if group.scope == API else ():
+        pauses = WRITE_PAUSES if group.scope == API else ()
+        for _ in tries(pause * self.exchanges.connections.time_scale for pause in pauses):
+            # All of it each time: the facts do not show which actions of a change are left.
+            result = self.send(self.batch(names, tuple(changes)), group.steps[0].id, written)
             failed = result.failure
             is_write = failed and any(c.resource == failed.resource and not c.is_wait for c in changes)
             if not (failed and is_write and failed.rc != FINAL and any(word in failed.output for word in _PASSING)):
                 break
-            # All of it again: the facts do not show which actions of a change are left.
-            time.sleep(pause * self.exchanges.connections.time_scale)
-            result = self.send(self.batch(names, tuple(changes)), group.steps[0].id, written)
         return result
 
     def send(self, batch: Batch, step: StepId, written: Iterable[Probe[Any]]) -> BatchResult:

@@ -6,8 +6,9 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from mlops_infra.common.waiting import tries
 from mlops_infra.core import Emit, Event, EventKind, Facts, HostProblem, Probe, Unknown, https_url
@@ -30,6 +31,8 @@ __all__ = [
     "split_answers",
 ]
 
+Item = TypeVar("Item")
+Result = TypeVar("Result")
 MAX_THREADS = 256
 QUERIES_AT_ONCE = 3
 _CACHE_NOT_READY = "storage is (re)initializing"
@@ -169,10 +172,10 @@ class ApiClaim:
                 return ()
             return tuple(m for name, m in self._masters.items() if name != self._first)
 
-    def settle(self, host: str, facts: Facts | None) -> None:
-        """Store the answers of the API from `host`; None if the query failed."""
+    def settle(self, host: str, facts: Facts) -> None:
+        """Store the answers of the API from `host`, if it has any."""
         with self._lock:
-            if self.host is None and facts is not None and known(facts, self._probes):
+            if self.host is None and known(facts, self._probes):
                 self.host = host
                 self.facts = Facts({p: facts.answer(p) for p in self._probes})
 
@@ -220,13 +223,11 @@ def observe_all(
     )
 
 
-def in_threads(work: Callable[[str], None], hosts: Iterable[str]) -> None:
-    """Run `work` for all hosts, with one thread each. When all have ended, the first exception is raised."""
-    names = list(hosts)
-    if names:
-        with ThreadPoolExecutor(min(MAX_THREADS, len(names)), thread_name_prefix="host") as pool:
-            for future in [pool.submit(work, name) for name in names]:
-                future.result()
+def in_threads(work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+    """The results of `work` for all items, with one thread each. When all have ended, the first exception is raised."""
+    with ThreadPoolExecutor(MAX_THREADS, thread_name_prefix="host") as pool:
+        futures = [pool.submit(work, item) for item in items]
+        return [future.result() for future in futures]
 
 
 def _observe_host(
@@ -237,15 +238,10 @@ def _observe_host(
     api = master.endpoint if master else None
     everything = frozenset(probes | claim.facts.keys()) if master else probes
     try:
-        try:
-            found = observe_patiently(wire, session, everything, api)
-        except (LinkLost, TruncatedAnswer):
-            # An observation changes nothing, so it can be repeated once over a new connection.
-            found = observe_patiently(wire, connections.reconnect(host), everything, api)
-    except InfraError:
-        if master:
-            claim.settle(host, None)
-        raise
+        found = observe_patiently(wire, session, everything, api)
+    except (LinkLost, TruncatedAnswer):
+        # An observation changes nothing, so it can be repeated once over a new connection.
+        found = observe_patiently(wire, connections.reconnect(host), everything, api)
     if master:
         claim.settle(host, found)
     return split_answers(found, probes)
@@ -258,9 +254,7 @@ def _query_other_masters(
     masters = {m.name: m for m in claim.others() if Observation(facts).has_control_plane([m.name])}
 
     def ask(host: str) -> None:
-        try:
+        with suppress(InfraError):
             claim.settle(host, observe_patiently(wire, connections.session(host), probes, masters[host].endpoint))
-        except InfraError:
-            claim.settle(host, None)
 
     in_threads(ask, masters)

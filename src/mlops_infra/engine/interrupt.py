@@ -5,7 +5,6 @@ from __future__ import annotations
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from types import FrameType
 
 __all__ = ["interruptible"]
 
@@ -14,11 +13,7 @@ __all__ = ["interruptible"]
 def interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
     """Call `interrupt` for every SIGINT and SIGTERM, and restore the old handlers afterwards. Main thread only."""
 
-    def caught(number: int, frame: FrameType | None) -> None:
-        del number, frame
-        interrupt()
-
-    before = {number: signal.signal(number, caught) for number in (signal.SIGINT, signal.SIGTERM)}
+    before = {number: signal.signal(number, lambda *_: interrupt()) for number in (signal.SIGINT, signal.SIGTERM)}
     try:
         yield
     finally:

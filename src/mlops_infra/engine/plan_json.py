@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
 from mlops_infra import __version__
-from mlops_infra.core import Change, Plan, PlannedOperation
+from mlops_infra.core import Change, Plan
 from mlops_infra.core.foreign_work import foreign_work_shape
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.limits import MIB, PLAN_BYTES
@@ -40,7 +40,7 @@ def plan_to_dict(plan: Plan) -> dict[str, Any]:
                 "phase": step.id.phase,
                 "host": step.id.host,
                 "changes": [_change(c) for c in step.changes],
-                "operations": [_operation(o) for o in step.operations],
+                "operations": [asdict(o) for o in step.operations],
             }
             for step in plan.steps
         ],
@@ -98,13 +98,4 @@ def _change(change: Change) -> dict[str, Any]:
         "diff": change.diff,
         "disruptive": change.disruptive,
         "handlers": sorted({h.id for h in change.notifies}),
-    }
-
-
-def _operation(operation: PlannedOperation) -> dict[str, Any]:
-    return {
-        "id": operation.id,
-        "title": operation.title,
-        "reason": operation.reason,
-        "disruptive": operation.disruptive,
     }

@@ -7,7 +7,7 @@ import getpass
 import json
 import secrets
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
@@ -112,10 +112,8 @@ def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: 
     file = f"{requested.name}-{requested.role}-{requested.id}.kubeconfig"
     path = out or context.site.directory / "access" / file
     key, request = _key_and_request(requested.user)
-    reported: list[tuple[str, str]] = []
-    master, signed = _on_a_master(
-        context, transport, lambda server: _sign_script(requested, server, request), collect=reported
-    )
+    master, reported = _on_a_master(context, transport, lambda server: _sign_script(requested, server, request))
+    signed = dict(reported)
     certificate, ca = base64.b64decode(signed["certificate"]), base64.b64decode(signed["ca"])
     granted = replace(requested, expires=_end_of(certificate))
     # The bindings come last: a certificate that is lost before that has no rights.
@@ -145,8 +143,7 @@ def revoke(
     pairs = [(g.id, g.user, _scope_of(g)) for g in grants]
     cluster_wide = (next(iter(bindings(g, *_roles(g)))) for g in grants if keep_listed)
     records = [json.dumps(binding | {"subjects": []}) for binding in cluster_wide]
-    reported: list[tuple[str, str]] = []
-    _on_a_master(
+    _, reported = _on_a_master(
         context,
         transport,
         lambda server: render(
@@ -157,7 +154,6 @@ def revoke(
             granted=pairs,
             records=records,
         ),
-        collect=reported,
     )
     rights_left = tuple(user for kind, user in reported if kind == "more")
     return Revoked(tuple(grants), tuple(g for g in grants if not g.has_expired(now)), rights_left)
@@ -249,16 +245,11 @@ def _in_base64(content: bytes) -> str:
 
 
 def _on_a_master(
-    context: SiteContext,
-    transport: Transport,
-    script: Callable[[str], str],
-    *,
-    collect: list[tuple[str, str]] | None = None,
-) -> tuple[str, Mapping[str, str]]:
+    context: SiteContext, transport: Transport, script: Callable[[str], str]
+) -> tuple[str, list[tuple[str, str]]]:
     """Runs the script on the first master with a ready API server.
 
-    Returns the master's name and the `= KEY VALUE` lines of the output. `collect` gets all of them, also those with the
-    same key.
+    Returns the master's name and the `= KEY VALUE` lines of the output. Several may have the same key.
 
     Raises UnreachableError if no API server is ready, InfraError for an error that the script reports.
     """
@@ -278,9 +269,7 @@ def _on_a_master(
             "the answer is incomplete", host=master, remedy="Run the same command again, and revoke what is left."
         )
     words = [ln[2:].partition(" ") for ln in output.splitlines() if ln.startswith("= ")]
-    if collect is not None:
-        collect += [(key, value) for key, _, value in words]
-    return master, {key: value for key, _, value in words}
+    return master, [(key, value) for key, _, value in words]
 
 
 def _refused(kind: str, text: str, host: str) -> InfraError:

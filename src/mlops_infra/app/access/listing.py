@@ -137,7 +137,7 @@ def _grant(binding: Mapping[str, Any], namespaces: tuple[str, ...]) -> Grant | N
     """None for a binding that has our label but not our annotation."""
     try:
         note = json.loads(binding["metadata"]["annotations"][LABEL])
-        expires, issued = (datetime.fromisoformat(note[key].replace("Z", "+00:00")) for key in ("expires", "issued"))
+        expires, issued = (datetime.fromisoformat(note[key]) for key in ("expires", "issued"))
         by, team = str(note.get("by", "")), str(note.get("team", ""))
         name, role, is_empty = str(note["for"]), str(note["role"]), not binding.get("subjects")
         return Grant(_id(binding), name, role, expires, issued, by, namespaces, is_partly_revoked=is_empty, team=team)

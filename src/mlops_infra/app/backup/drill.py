@@ -5,7 +5,9 @@ from __future__ import annotations
 import hashlib
 import re
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -123,7 +125,8 @@ def run_drill(
             if reply.rc != 0:
                 raise explain(reply, host) or _failure(host, "", reply.stderr[-600:])
         except BaseException:
-            _remove_files(session, directory)
+            with suppress(InfraError, OSError):  # the next drill on this host removes them
+                session.exchange(_REMOVE_COMMAND, f"{directory}\n".encode(), deadline=20)
             raise
         steps.start("compare")
         try:
@@ -131,14 +134,12 @@ def run_drill(
         except (OSError, EOFError, UnicodeDecodeError) as error:
             raise _failure(host, "", f"its list of objects cannot be read: {error}") from error
         steps.start("")
-    found: dict[str, int] = {}
-    for one in dump.objects:
-        found[one.reference.kind] = found.get(one.reference.kind, 0) + 1
+    found = Counter(one.reference.kind for one in dump.objects)
     expected = expected_counts(listed.get(KEYS, b""))
     return DrillResult(
         path, manifest, host, reader.notes.get("keys_sha256") == manifest.etcd["keys_sha256"],
         int(reader.notes.get("keys", 0)), len(dump.objects),
-        tuple(KindCount(kind, count, found.get(kind, 0)) for kind, count in sorted(expected.items())),
+        tuple(KindCount(kind, count, found[kind]) for kind, count in sorted(expected.items())),
         dump.failed, ((now or datetime.now(UTC)) - manifest.created_at).total_seconds(), dict(steps.seconds),
         round(time.monotonic() - started, 1),
     )  # fmt: skip
@@ -152,22 +153,10 @@ _COMMIT_COMMAND = (
 _REMOVE_COMMAND = 'read -r dir; case $dir in /var/lib/mlops-infra/drill.*) rm -rf "$dir" ;; esac'
 
 
-def _remove_files(session: Any, directory: str) -> None:
-    try:
-        session.exchange(_REMOVE_COMMAND, f"{directory}\n".encode(), deadline=20)
-    except (InfraError, OSError):
-        return  # the next drill on this host removes them
-
-
 def expected_counts(keys: bytes) -> dict[str, int]:
     """Number of objects by kind, from the keys of a bundle; only for the kinds in `_COUNTED`."""
-    counts: dict[str, int] = {}
-    for line in keys.decode("utf-8", "replace").splitlines():
-        rest = line.removeprefix("/registry/")
-        prefix = next((p for p in _COUNTED if rest.startswith(f"{p}/")), None)
-        if prefix is not None and line.startswith("/registry/"):
-            counts[_COUNTED[prefix]] = counts.get(_COUNTED[prefix], 0) + 1
-    return counts
+    lines = keys.decode("utf-8", "replace").splitlines()
+    return Counter(kind for line in lines for key, kind in _COUNTED.items() if line.startswith(f"/registry/{key}/"))
 
 
 def _payload(listed: Mapping[str, bytes], manifest: Manifest, directory: str) -> bytes:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import difflib
 import json
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -79,24 +80,16 @@ class Difference:
     lines: tuple[str, ...] = field(repr=False)
 
 
-def save(
-    context: SiteContext,
-    transport: Transport,
-    *,
-    tree: Path | None = None,
-    now: datetime | None = None,
-    report: Callable[[str], None] = lambda step: None,
-) -> SaveResult:
+def save(context: SiteContext, transport: Transport, *, tree: Path | None = None) -> SaveResult:
     """Saves all objects in an encrypted file, through the first master that responds.
 
     `tree`: a directory that also gets the files, unencrypted and without Secrets. Raises InfraError.
     """
     cluster, site = context.cluster, context.site
-    report("objects")
     host, _, dump = fetch(context, transport)
     ensure_key(site)
     directory = directory_of(cluster, site)
-    when = now or datetime.now(UTC)
+    when = datetime.now(UTC)
     with staged(directory) as part:
         with Encryptor(part, shared_recipients(context, transport, ask_masters(context, transport))) as encryptor:
             encryptor.write(_packed(dump, cluster.name, host.name, when))
@@ -104,9 +97,7 @@ def save(
         path = publish(part, directory, Identity(cluster.name, dump.ca_sha256), when, OBJECTS)
     if tree is not None:
         write_tree(dump.objects, tree)
-    counts: dict[str, int] = {}
-    for one in dump.objects:
-        counts[one.reference.kind] = counts.get(one.reference.kind, 0) + 1
+    counts = Counter(one.reference.kind for one in dump.objects)
     derived = sum(one.derived for one in dump.objects)
     return SaveResult(path, path.stat().st_size, len(dump.objects) - derived, derived, counts, dump.failed)
 
@@ -141,15 +132,11 @@ def _packed(dump: Dump, cluster: str, host: str, now: datetime) -> bytes:
         "created": now.strftime("%Y-%m-%dT%H:%M:%SZ"),
         "cluster": {"name": cluster, "ca_sha256": dump.ca_sha256},
         "host": host,
-        "objects": [{**_fields(one.reference), "derived": one.derived, "path": path_of(one)} for one in dump.objects],
+        "objects": [{**asdict(one.reference), "derived": one.derived, "path": path_of(one)} for one in dump.objects],
         "failed": list(dump.failed),
     }
     files = {path_of(one): yaml_of(one) for one in dump.objects}
     return tar_of({_MANIFEST: json.dumps(manifest).encode(), **files}, mtime=int(now.timestamp()))
-
-
-def _fields(ref: ObjectReference) -> dict[str, str]:
-    return {"namespace": ref.namespace, "group": ref.group, "kind": ref.kind, "name": ref.name}
 
 
 def write_tree(objects: Iterable[SavedObject], directory: Path) -> None:

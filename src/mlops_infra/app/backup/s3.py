@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +29,6 @@ class S3CopyStore:
         self._place = place
         self._keys = access_key, secret_key
         self._base = base
-        self._made: Any = None
 
     def names(self) -> list[tuple[str, int]]:
         return self._ending_in(SUFFIX)
@@ -65,13 +65,8 @@ class S3CopyStore:
             if errors := done.get("Errors"):
                 raise self._problem("remove from it", f"{errors[0].get('Key')}: {errors[0].get('Code')}")
 
-    @property
+    @cached_property
     def _client(self) -> Any:
-        if self._made is None:
-            self._made = self._make()
-        return self._made
-
-    def _make(self) -> Any:
         try:
             import boto3  # a large package
             from botocore.config import Config

@@ -60,13 +60,8 @@ class ApproverRun:
     Requests that it refuses stay, and this change fails: the user has to check them.
     """
 
-    @property
-    def id(self) -> str:
-        return "approver:run"
-
-    @property
-    def title(self) -> str:
-        return "serving certificates of kubelets, by the approver's rules"
+    id = "approver:run"
+    title = "serving certificates of kubelets, by the approver's rules"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({CSRS})
@@ -90,13 +85,8 @@ class FlannelRestart:
     script: Command = field(repr=False)
     peers: tuple[str, ...]
 
-    @property
-    def id(self) -> str:
-        return "flannel:restart"
-
-    @property
-    def title(self) -> str:
-        return "routes to the pods of other nodes"
+    id = "flannel:restart"
+    title = "routes to the pods of other nodes"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({self.script})

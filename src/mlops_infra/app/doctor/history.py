@@ -78,12 +78,12 @@ class Comparison:
 def compare(found: Diagnosis, last: StoredDiagnosis | None, at: datetime) -> Comparison:
     """Compares a diagnosis with an earlier one. Findings that could not be checked this time count as unchanged."""
     before = {one.key: one for one in last.found} if last else {}
-    now = {one.key: one for one in _all(found, at)}
+    now = {one.key: one for root in found.findings for one in _family(root, at)}
     now = {key: _since(one, before.get(key)) for key, one in now.items()}
     skipped = {(s.check, s.host) for s in found.skipped}
     missing = {key: one for key, one in before.items() if key not in now}
     unchecked = {key: one for key, one in missing.items() if (one.check, one.host) in skipped}
-    new = tuple(one for one in found.findings if any(_is_new(_stored(d, at), before) for d in _family(one)))
+    new = tuple(root for root in found.findings if any(_is_new(one, before) for one in _family(root, at)))
     return Comparison(
         last.at if last else None,
         new,
@@ -97,18 +97,9 @@ def _is_new(one: StoredFinding, before: Mapping[str, StoredFinding]) -> bool:
     return one.key not in before or one.severity < before[one.key].severity
 
 
-def _all(found: Diagnosis, at: datetime) -> Iterator[StoredFinding]:
-    for root in found.findings:
-        for one in _family(root):
-            yield _stored(one, at)
-
-
-def _family(root: Diagnosed) -> tuple[Diagnosed, ...]:
-    return (root, *root.follows)
-
-
-def _stored(one: Diagnosed, at: datetime) -> StoredFinding:
-    return StoredFinding(one.check, one.host, one.finding.hosts, one.finding.brief, one.severity, at)
+def _family(root: Diagnosed, at: datetime) -> Iterator[StoredFinding]:
+    for one in (root, *root.follows):
+        yield StoredFinding(one.check, one.host, one.finding.hosts, one.finding.brief, one.severity, at)
 
 
 def _since(one: StoredFinding, before: StoredFinding | None) -> StoredFinding:

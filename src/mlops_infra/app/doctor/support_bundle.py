@@ -22,7 +22,7 @@ from pydantic import BaseModel
 from mlops_infra import __version__
 from mlops_infra.app.change import Person
 from mlops_infra.app.doctor.diagnose import examine
-from mlops_infra.app.hosts import chosen
+from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import Record, ask_masters
@@ -103,9 +103,7 @@ class SupportBundle:
     @property
     def exit_code(self) -> ExitCode:
         silent = sum(f"hosts/{name}" in self.collected.missing for name in self.hosts)
-        if not silent:
-            return ExitCode.DONE
-        return ExitCode.UNREACHABLE if silent == len(self.hosts) else ExitCode.PARTLY
+        return exit_code(len(self.hosts) - silent, silent, len(self.hosts))
 
 
 def create_bundle(

@@ -57,18 +57,16 @@ class Downloads:
 
     def offers(self, needs: Needs) -> tuple[Offer, ...]:
         """What the repositories have; the first host of each need asks."""
-        found: dict[str, Offer] = {}
         by_host = {need.hosts[0]: need for need in needs.packages}
         logins = self._logins if by_host else {}
         unknown = needs.masters if companion_needs(needs) is None else ()
         lister = next((name for name in by_host if name in unknown), None)
 
-        def read(host: str) -> None:
+        def read(host: str) -> Offer:
             kubeadm = needs.cluster.versions.kubernetes if host == lister else ""
-            found[host] = read_offer(needs.cluster, by_host[host], logins, partial(self._run, host), kubeadm)
+            return read_offer(needs.cluster, by_host[host], logins, partial(self._run, host), kubeadm)
 
-        in_threads(read, by_host)
-        return tuple(found[host] for host in by_host)
+        return tuple(in_threads(read, by_host))
 
     def findings(self, stages: Sequence[tuple[Needs, Sequence[Offer]]]) -> tuple[PreflightFinding, ...]:
         """What cannot be had, or may not. `stages`: each state that the platform passes, with its `offers`."""

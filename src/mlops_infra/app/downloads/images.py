@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from urllib.parse import urlsplit
 
@@ -44,7 +44,8 @@ def image_findings(
     lookups = [look_up(image, _endpoints(cluster, image.registry, logins)) for image in images]
     said = dict(zip(images, complete(lookups, partial(send_from_host, cluster, partial(run, asker))), strict=True))
     doubted = [need for need in needs if said[ImageName.of(need.image)][-1].state != "found"]
-    nodes = _nodes({name for need in doubted for name in need.hosts}, run)
+    names = {name for need in doubted for name in need.hosts}
+    nodes = dict(zip(names, in_threads(partial(_read_node, run), names), strict=True))
     unchecked: dict[str, dict[ImageName, None]] = {}
     for need in doubted:
         image = ImageName.of(need.image)
@@ -91,18 +92,12 @@ def _has_other_sources(cluster: Cluster) -> bool:
     return cluster.is_adopted or any(isinstance(one, Mapping) and "registry" in one for one in sections)
 
 
-def _nodes(names: Iterable[str], run: Callable[[str, str], str]) -> dict[str, frozenset[str]]:
-    """The lines of `node.sh` by node."""
-    found: dict[str, frozenset[str]] = {}
-
-    def ask(name: str) -> None:
-        try:
-            found[name] = frozenset(run(name, render("downloads/node.sh.j2", socket=CRI_SOCKET)).splitlines())
-        except InfraError:
-            found[name] = frozenset({"settings _default"})
-
-    in_threads(ask, names)
-    return found
+def _read_node(run: Callable[[str, str], str], name: str) -> frozenset[str]:
+    """The lines of `node.sh`."""
+    try:
+        return frozenset(run(name, render("downloads/node.sh.j2", socket=CRI_SOCKET)).splitlines())
+    except InfraError:
+        return frozenset({"settings _default"})
 
 
 def _missing(

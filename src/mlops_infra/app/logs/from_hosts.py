@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from shlex import quote
@@ -14,11 +14,12 @@ from typing import Literal
 from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.common.durations import parse_duration
+from mlops_infra.engine.connect import in_threads
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import roles_of
 from mlops_infra.phases.addon.registry import addons
-from mlops_infra.transport import Session, Target, Transport
+from mlops_infra.transport import Target, Transport
 
 __all__ = [
     "SOURCES",
@@ -203,8 +204,6 @@ def parse_line(host: str, source: str, text: str) -> Line:
 
 def parse_time(text: str) -> datetime | None:
     """A time as in logs, with up to nine digits of a second, in UTC; None for another text."""
-    text = re.sub(r"(\.\d{6})\d*", r"\1", text.replace("Z", "+00:00"))
-    text = re.sub(r"([+-]\d\d)(\d\d)$", r"\1:\2", text)
     try:
         return datetime.fromisoformat(text).astimezone(UTC)
     except ValueError:
@@ -232,7 +231,7 @@ def read(
         # Only at line feeds: after a carriage return in its log, a pod could otherwise forge lines of other components.
         return [line for text in reply.stdout.decode("utf-8", "replace").split("\n") if (line := reader(text))]
 
-    found = [line for lines in _everywhere(one, targets.values()) for line in lines]
+    found = [line for lines in in_threads(one, targets.values()) for line in lines]
     if since is not None:
         found = [line for line in found if line.at is None or line.at >= now - since]
     oldest = datetime.min.replace(tzinfo=UTC)
@@ -249,17 +248,13 @@ def follow(
     def one(target: Target) -> None:
         reader = _Reader(target.name)
         try:
-            session: Session = transport.connect(target)
-            held = session.hold(script, b"")
-            try:
+            with closing(transport.connect(target).hold(script, b"")) as held:
                 while held.alive() and not ended.is_set():
                     text = held.line(0.5)
                     line = reader(text) if text is not None else None
                     if line is not None:
                         with lock:
                             report(line)
-            finally:
-                held.close()
         except InfraError as error:
             errors.append(error)
 
@@ -276,11 +271,3 @@ def follow(
             thread.join(2.0)
         raise
     return errors
-
-
-def _everywhere(one: Callable[[Target], list[Line]], targets: Iterable[Target]) -> list[list[Line]]:
-    found = list(targets)
-    if not found:
-        return []
-    with ThreadPoolExecutor(min(64, len(found)), thread_name_prefix="host") as pool:
-        return list(pool.map(one, found))

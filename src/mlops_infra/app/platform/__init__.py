@@ -94,14 +94,10 @@ class Platform:
     """Use with `open_platform`. Every observation and plan is a value of its own; the platform keeps none of them."""
 
     def __init__(self, context: SiteContext, request: Request, transport: SshTransport) -> None:
-        self._context = replace(context, sections=request.sections)
+        self.context = replace(context, sections=request.sections)
         self.request = request
         self.transport = transport
         self._shared = _Shared()
-
-    @property
-    def context(self) -> SiteContext:
-        return self._context
 
     @property
     def cluster(self) -> Cluster:
@@ -130,7 +126,7 @@ class Platform:
         """A copy that shares connections and lock. `request`: the fields of the request that differ."""
         other = copy(self)
         other.request = replace(self.request, **request)
-        other._context = replace(context, sections=other.request.sections)
+        other.context = replace(context, sections=other.request.sections)
         return other
 
     def with_cluster(self, cluster: Cluster) -> Platform:
@@ -159,7 +155,7 @@ class Platform:
                 self._shared.lock = None
                 lock.release()
 
-    def phase_inputs(self, seed: str | None = None) -> PhaseContext:
+    def phase_inputs(self) -> PhaseContext:
         """With the secrets of the masters. Raises InfraError where they cannot be had: it never makes new ones."""
         record = self.record()
         if STATS_PASSWORD in self.generated.new and (record.silent or record.members):
@@ -167,7 +163,7 @@ class Platform:
                 "the generated secrets are neither on this workstation nor on a master that responds",
                 remedy="mlops-infra hosts ping" if record.silent else "mlops-infra up",
             )
-        return phase_context(self.context, seed, self.generated)
+        return phase_context(self.context, None, self.generated)
 
     def record(self) -> Record:
         """What the masters recorded, as last observed. Asks them if no observation had them all."""
@@ -208,24 +204,23 @@ class Platform:
 
     def plan(self) -> Proposal:
         """What `up` would change. Writes nothing. Raises ConfigProblems for what must not be applied."""
-        declared = planning.observe_declared(self)
-        running = planning.read_running(self, declared.draft.observation)
-        running = planning.render_user_addons(running, declared.draft)
-        running = planning.find_api_restarts(running, declared.draft)
-        draft = planning.fit_draft(declared, running)
-        file_findings = planning.check_user_files(declared, draft)
-        checked = planning.check_downloads(draft, running, declared.queries)
-        plan, findings = planning.judge_draft(declared, running, checked, file_findings)
-        planning.guard_api_writes(declared, running, checked.draft)
-        proposal = _propose(checked.draft, plan, findings)
-        return replace(proposal, containerd=checked.containerd, record=self.truth.record)
+        first = planning.observe_declared(self)
+        running = planning.read_running(self, first.observation)
+        running = planning.render_user_addons(running, first)
+        running = planning.find_api_restarts(running, first)
+        draft = planning.fit_draft(first, running)
+        draft = planning.check_user_files(draft)
+        draft = planning.check_downloads(draft, running)
+        draft = planning.judge_draft(draft, running, first)
+        planning.guard_api_writes(draft, running, first)
+        return replace(_propose(draft), record=self.truth.record)
 
     def plan_only(self, phases: Iterable[Phase], findings: tuple[PreflightFinding, ...] = ()) -> Proposal:
         """What these phases alone would change, on whatever hosts they name. `findings`: preflight's, made before."""
         made = tuple(phases)
         queries = {step.host: frozenset({foreign_work_probe()}) for step in all_steps(made) if step.host != API}
         draft = planning.draft_plan(self, made, self.engine_for(made, Selection()), queries)
-        return _propose(draft, draft.plan, findings)
+        return _propose(replace(draft, findings=findings))
 
     def survey(self, more: ProbesByHost | None = None) -> Survey:
         """One observation with the queries of all phases, of the status and `more`, and the plan that follows from it.
@@ -279,7 +274,7 @@ class Platform:
         facts = {**seen.facts, **self.ask_outside_selection(self.unasked_masters(seen), RECORD_PROBES)}
         record = self.truth.record = record_of(self.cluster, facts)
         if self.request.running is None and (values := recorded_values(self.context, record)) is not None:
-            self._context = self.context.with_running(values)
+            self.context = self.context.with_running(values)
             if (record.values or record.config) and not self.request.preview:
                 note_values(self.context.site, values)
         return record
@@ -341,10 +336,10 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
         platform.close()
 
 
-def _propose(draft: planning.Draft, plan: Plan, findings: tuple[PreflightFinding, ...]) -> Proposal:
+def _propose(draft: planning.Draft) -> Proposal:
     platform = draft.platform
     selection = draft.engine.settings.selection
     hosts = sum(1 for host in platform.cluster.all_hosts if selection.hosts is None or host.name in selection.hosts)
-    plan = replace(plan, foreign_work=foreign_work_in(draft.observation.facts))
+    plan = replace(draft.plan, foreign_work=foreign_work_in(draft.observation.facts))
     phases = selected_phases(draft.phases, selection)
-    return Proposal(plan, findings, phases, draft.observation, hosts, draft.engine, platform)
+    return Proposal(plan, draft.findings, phases, draft.observation, hosts, draft.engine, platform, draft.containerd)

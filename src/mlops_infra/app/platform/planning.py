@@ -8,7 +8,7 @@ workstation knows it, and becomes the plan unless an answer contradicts that.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -37,23 +37,19 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A plan that preflight has not judged, and what it was made from."""
+    """A plan on its way to a proposal, what it was made from, and the findings about it so far."""
 
     platform: Platform
     phases: tuple[Phase, ...]
     engine: Engine
     plan: Plan
     observation: Observation
-
-
-@dataclass(frozen=True, slots=True)
-class Declared:
-    """The platform as cluster.yaml and the masters' record describe it, and the first draft for it."""
-
-    draft: Draft
     queries: ProbesByHost
-    guard_probes: ProbesByHost
-    file_warnings: tuple[PreflightFinding, ...]
+    """What was asked besides the probes of the phases."""
+    guard_probes: ProbesByHost = field(default_factory=dict)
+    findings: tuple[PreflightFinding, ...] = ()
+    containerd: str = ""
+    """The version that replaces the default, which is not packaged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,24 +65,13 @@ class Running:
     """A plan that restarts API servers, which have to leave HAProxy meanwhile."""
 
 
-@dataclass(frozen=True, slots=True)
-class Downloadable:
-    """A draft whose downloads were checked."""
-
-    draft: Draft
-    findings: tuple[PreflightFinding, ...] = ()
-    containerd: str = ""
-    """The version that replaces the default, which is not packaged."""
-    containerd_findings: tuple[PreflightFinding, ...] = ()
-
-
 def draft_plan(platform: Platform, phases: tuple[Phase, ...], engine: Engine, queries: ProbesByHost) -> Draft:
     """Observes the hosts, also for `queries`, and plans the phases."""
     plan = engine.plan(more=queries)
-    return Draft(platform, phases, engine, plan, engine.observation or Observation({}))
+    return Draft(platform, phases, engine, plan, engine.observation or Observation({}), queries)
 
 
-def observe_declared(platform: Platform) -> Declared:
+def observe_declared(platform: Platform) -> Draft:
     """Checks the user's files and asks the hosts, until the masters' record agrees with what was assumed."""
     while True:
         file_warnings = judge_files(platform.context, platform.request, platform.record)
@@ -97,7 +82,7 @@ def observe_declared(platform: Platform) -> Declared:
         assumed_values = platform.planned_values()
         draft = _draft_with_masters_secrets(platform, queries)
         if assumed_values == platform.planned_values():
-            return Declared(draft, queries, guard_probes, file_warnings)
+            return replace(draft, guard_probes=guard_probes, findings=file_warnings)
         draft.engine.close()
 
 
@@ -162,19 +147,18 @@ def find_api_restarts(running: Running, draft: Draft) -> Running:
     return running
 
 
-def fit_draft(declared: Declared, running: Running) -> Draft:
+def fit_draft(draft: Draft, running: Running) -> Draft:
     """Returns the draft for the platform as it runs, which is the first one if its assumptions have held."""
-    draft = declared.draft
     platform = draft.platform
     has_other_seed = running.seed != platform.cluster.hosts.masters[0].name
     # If the cluster is still to be made, the load balancers have to be observed too.
     has_other_scope = scope(draft.phases, platform.request, draft.observation) != draft.engine.settings.selection
     if has_other_seed or has_other_scope or running.restarts or running.context != platform.context:
-        return _revise_draft(draft, running, declared.queries)
+        return _revise_draft(draft, running)
     return replace(draft, platform=platform.with_context(running.context))
 
 
-def _revise_draft(draft: Draft, running: Running, queries: ProbesByHost) -> Draft:
+def _revise_draft(draft: Draft, running: Running) -> Draft:
     draft.engine.close()
     platform = draft.platform.with_context(running.context)
     seen = draft.observation
@@ -183,71 +167,61 @@ def _revise_draft(draft: Draft, running: Running, queries: ProbesByHost) -> Draf
         phases = with_detours(phases, platform.cluster, running.restarts, seen.facts)
     switched_off = platform.context.maintenance - seen.facts.keys() - {*platform.request.limit}
     selection = without_hosts(switched_off, phases, scope(phases, platform.request, seen))
-    return draft_plan(platform, phases, platform.engine_for(phases, selection), queries)
+    revised = draft_plan(platform, phases, platform.engine_for(phases, selection), draft.queries)
+    return replace(revised, guard_probes=draft.guard_probes, findings=draft.findings)
 
 
-def check_user_files(declared: Declared, draft: Draft) -> tuple[PreflightFinding, ...]:
-    """Returns the warnings about the user's files, and the findings about those that the cluster has refused."""
-    platform = draft.platform
-    return (*declared.file_warnings, *refused_file_findings(platform.context, platform.request, draft.observation.api))
+def check_user_files(draft: Draft) -> Draft:
+    """Adds the findings about the user's files that the cluster has refused."""
+    refused = refused_file_findings(draft.platform.context, draft.platform.request, draft.observation.api)
+    return replace(draft, findings=(*draft.findings, *refused))
 
 
-def check_downloads(draft: Draft, running: Running, queries: ProbesByHost) -> Downloadable:
+def check_downloads(draft: Draft, running: Running) -> Draft:
     """Checks that the hosts can get what the draft needs. If its containerd is not packaged, another one is planned."""
     if draft.plan.is_empty:
-        return Downloadable(draft)
-    findings, containerd = _ask_sources(draft, is_fixed=bool(draft.platform.request.upgrade))
-    if not containerd:
-        return Downloadable(draft, findings)
+        return draft
+    # A run without changes does not pay for the imports.
+    from mlops_infra.app.downloads.check import check_plan
     from mlops_infra.app.downloads.containerd import as_pinned, replaced_containerd
 
-    replacement = replaced_containerd(draft.platform.cluster.versions.containerd, containerd)
-    pinned = replace(running, context=as_pinned(draft.platform.context, containerd))
-    draft = _revise_draft(draft, pinned, queries)
-    if not draft.plan.is_empty:
-        findings, _ = _ask_sources(draft, is_fixed=True)
-    return Downloadable(draft, findings, containerd, (replacement,))
-
-
-def _ask_sources(draft: Draft, *, is_fixed: bool) -> tuple[tuple[PreflightFinding, ...], str]:
-    from mlops_infra.app.downloads.check import check_plan  # A run without changes does not pay for the import.
-
     platform = draft.platform
-    return check_plan(
+    is_fixed = bool(platform.request.upgrade or draft.containerd)
+    findings, containerd = check_plan(
         platform.context, platform.transport, draft.phases, draft.plan, draft.observation, is_fixed=is_fixed
     )
+    if not containerd:
+        return replace(draft, findings=(*draft.findings, *findings))
+    replacement = replaced_containerd(platform.cluster.versions.containerd, containerd)
+    draft = _revise_draft(draft, replace(running, context=as_pinned(platform.context, containerd)))
+    return check_downloads(replace(draft, findings=(replacement, *draft.findings), containerd=containerd), running)
 
 
-def judge_draft(
-    declared: Declared, running: Running, checked: Downloadable, file_findings: tuple[PreflightFinding, ...]
-) -> tuple[Plan, tuple[PreflightFinding, ...]]:
-    """Returns the plan with preflight's refusals and warnings, and all findings."""
-    first = declared.draft
-    draft = checked.draft
+def judge_draft(draft: Draft, running: Running, first: Draft) -> Draft:
+    """Adds preflight's findings, and puts all refusals and warnings into the plan."""
     platform = draft.platform
-    findings = (
+    earlier_findings = (
         *platform.truth.findings(platform.context, platform.request, draft.observation),
         *running.version_findings,
-        *checked.containerd_findings,
-        *file_findings,
-        *checked.findings,
-        *unread_findings(first.platform.cluster, declared.guard_probes, draft.observation, first.observation.api),
+        *draft.findings,
+        *unread_findings(first.platform.cluster, draft.guard_probes, draft.observation, first.observation.api),
     )
-    return judged(
+    plan, findings = judged(
         draft.plan,
         context=platform.context,
         request=platform.request,
         phases=draft.phases,
         selection=draft.engine.settings.selection,
         seen=draft.observation,
-        earlier_findings=findings,
+        earlier_findings=earlier_findings,
         notes=running.maintenance_notes,
     )
+    return replace(draft, plan=plan, findings=findings)
 
 
-def guard_api_writes(declared: Declared, running: Running, draft: Draft) -> None:
+def guard_api_writes(draft: Draft, running: Running, first: Draft) -> None:
     """Makes the engine run the guards that could not be judged yet, once the API responds."""
-    platform = declared.draft.platform
+    platform = first.platform
     refuse = partial(
         refuse_late,
         declared=platform.context,
@@ -256,5 +230,5 @@ def guard_api_writes(declared: Declared, running: Running, draft: Draft) -> None
         phases=draft.phases,
         seen=draft.observation,
     )
-    guard = ApiGuard(declared.guard_probes[API], partial(probes_needed_for, platform.cluster), refuse)
-    draft.engine.guard_api(guard, declared.draft.observation.api)
+    guard = ApiGuard(draft.guard_probes[API], partial(probes_needed_for, platform.cluster), refuse)
+    draft.engine.guard_api(guard, first.observation.api)

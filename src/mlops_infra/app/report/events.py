@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -169,7 +169,7 @@ def _created(event: Mapping[str, Any]) -> Any:
 
 def _time(text: Any) -> datetime:
     try:
-        return datetime.fromisoformat(str(text).replace("Z", "+00:00"))
+        return datetime.fromisoformat(str(text))
     except ValueError:
         return datetime.fromtimestamp(0, UTC)
 
@@ -177,15 +177,7 @@ def _time(text: Any) -> datetime:
 def events_shape(found: Iterable[EventGroup]) -> dict[str, Any]:
     return {
         "events": [
-            {
-                "last": f.last.isoformat(),
-                "first": f.first.isoformat(),
-                "warning": f.warning,
-                "reason": f.reason,
-                "message": f.message,
-                "objects": list(f.objects),
-                "count": f.count,
-            }
-            for f in found
+            asdict(one) | {"last": one.last.isoformat(), "first": one.first.isoformat(), "objects": [*one.objects]}
+            for one in found
         ]
     }

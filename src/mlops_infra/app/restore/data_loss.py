@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 from mlops_infra.operations.packed import unpacked
@@ -60,9 +59,9 @@ def compare(packed: bytes, revision: int, listed: bytes | None) -> DataLoss:
     deleted = [object_name(key) for key in old - existing if not _is_ignored(key)]
     return DataLoss(
         known=True,
-        created=_sorted(created),
-        changed=_sorted(changed),
-        deleted=_sorted(deleted),
+        created=tuple(sorted(created)),
+        changed=tuple(sorted(changed)),
+        deleted=tuple(sorted(deleted)),
         back_known=listed is not None,
     )
 
@@ -76,7 +75,3 @@ def object_name(key: str) -> str:
 
 def _is_ignored(key: str) -> bool:
     return not key.startswith(_PREFIX) or key.removeprefix(_PREFIX).startswith(_NOT_COUNTED)
-
-
-def _sorted(names: Iterable[str]) -> tuple[str, ...]:
-    return tuple(sorted(names))

@@ -43,7 +43,7 @@ from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.record import FORMAT_FILE, format_in
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.common.waiting import attempts
-from mlops_infra.core import Emit, Phase
+from mlops_infra.core import Phase
 from mlops_infra.engine.connect import Master as Asked
 from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.engine.result import RunResult
@@ -237,7 +237,7 @@ def apply_restore(
     )
     with (
         progress(phases) as emit,
-        _engine(context, transport, phases, settings, emit) as engine,
+        Engine(transport, targets_of(context), phases, settings, emit=emit) as engine,
         interruptible(engine.interrupt),
     ):
         engine.plan(diffs=False)
@@ -284,12 +284,6 @@ def _emptied_on(context: SiteContext, transport: Transport, plan: RestorePlan, n
         remedy=f"Once it responds: mlops-infra backup restore {quote(str(plan.bundle))} --roll-back",
         exit_code=ExitCode.PARTLY,
     )
-
-
-def _engine(
-    context: SiteContext, transport: Transport, phases: tuple[Phase, ...], settings: Settings, emit: Emit
-) -> Engine:
-    return Engine(transport, targets_of(context), phases, settings, emit=emit)
 
 
 def _has_snapshot(plan: RestorePlan, master: str) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
@@ -14,6 +13,7 @@ from mlops_infra.app.restore.data_loss import DataLoss, compare
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.common.waiting import attempts
+from mlops_infra.engine.connect import in_threads
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
@@ -135,8 +135,7 @@ def observe_hosts(context: SiteContext, transport: Transport) -> tuple[dict[str,
             return error
 
     names = list(reached)
-    with ThreadPoolExecutor(min(32, len(names))) as pool:
-        answers = dict(zip(names, pool.map(query, names), strict=True))
+    answers = dict(zip(names, in_threads(query, names), strict=True))
     failed = {name: answer for name, answer in answers.items() if isinstance(answer, InfraError)}
     if failed:
         cause = next((error.cause for error in failed.values() if error.cause), "")
@@ -282,8 +281,8 @@ def restore_to_resume(hosts: Mapping[str, HostState], masters: Sequence[str], bu
     return last.token if last is not None and last.bundle == bundle else None
 
 
-def new_token(now: datetime | None = None) -> str:
-    return f"{(now or datetime.now(UTC)).strftime('%Y%m%dT%H%M%SZ')}-{secrets.token_hex(3)}"
+def new_token() -> str:
+    return f"{datetime.now(UTC).strftime('%Y%m%dT%H%M%SZ')}-{secrets.token_hex(3)}"
 
 
 def read_data_loss(

@@ -101,7 +101,7 @@ def open_site(
     `running` are the values of the platform; by default those that this workstation knows.
     Raises ConfigProblems if the file has errors, ConfigError if the lab does not exist.
     """
-    config = Path(config).absolute() if not Path(config).is_absolute() else Path(config)
+    config = Path(config).absolute()
     site = Site(config, lab)
     if lab and config.exists() and not site.overlay.exists():
         raise ConfigError(

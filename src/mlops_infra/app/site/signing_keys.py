@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import time
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from functools import cache, partial
 from pathlib import Path
 
 from mlops_infra.cache import cache_directory
 from mlops_infra.common.files import write_atomically
+from mlops_infra.engine.connect import in_threads
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
@@ -78,8 +78,7 @@ def _newest(key: AptKey, stored: bytes | None) -> bytes:
             raise
     if key.renewed_at and all(is_expired(copy) for copy in copies):
         # All at once: behind a firewall each would take its whole deadline, in every run.
-        with ThreadPoolExecutor(len(key.renewed_at)) as pool:
-            copies += filter(None, pool.map(partial(_other_copy, key), key.renewed_at))
+        copies += filter(None, in_threads(partial(_other_copy, key), key.renewed_at))
     return max(copies, key=_expiry)
 
 

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -41,6 +42,7 @@ from mlops_infra.app.smoke.basic_checks import (
 )
 from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
 from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
+from mlops_infra.core.address import bracketed
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.entrance import entrance_address
 from mlops_infra.model.sections.hosts import Host
@@ -132,10 +134,8 @@ def _from_this_machine(run: SmokeRun) -> bool:
 
 
 def _preconnect(run: SmokeRun, name: str) -> None:
-    try:
+    with suppress(InfraError):  # reported when the host is needed
         run.session(name)
-    except InfraError:
-        return  # reported when the host is needed
 
 
 def _spread(nodes: Sequence[Host], most: int) -> tuple[Host, ...]:
@@ -281,7 +281,7 @@ def _certificate(run: SmokeRun, master: str) -> list[ProbeResult]:
     script = render(
         "smoke/certificate.sh.j2",
         namespace=served.namespace, secret=served.name, domain=cluster.ingress.domain, patience=PATIENCE,
-        address=f"{f'[{entrance}]' if ':' in entrance else entrance}:{cluster.lb.ingress.https_port}",
+        address=f"{bracketed(entrance)}:{cluster.lb.ingress.https_port}",
         is_own=cluster.ingress.tls is not None,
     )  # fmt: skip
     return list(parse_probes(run.run_script(master, f"set -e\n{kubectl_prelude()}{script}", PATIENCE + 30.0), master))

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.smoke.result import Result, SmokeCheck
+from mlops_infra.common.text import first_lines
 from mlops_infra.core import IF_SLOW
 
 __all__ = [
@@ -195,8 +196,6 @@ def check_running(deployed: Deployed, wanted: Sequence[str], seconds: float) -> 
 def check_dns(probes: Sequence[ProbeResult], name: str, expected: str) -> SmokeCheck:
     """The DNS server of every pod resolves the name of the Service."""
     title, results = f"DNS resolves {name}", [p for p in probes if p.id == "dns"]
-    if not results:
-        return _not_probed("dns", title)
     wrong = {}
     for probe in results:
         try:
@@ -221,8 +220,6 @@ def check_pods(probes: Sequence[ProbeResult], nodes: Sequence[str]) -> SmokeChec
     results = [p for p in probes if p.id.startswith("pods:")]
     if len(nodes) < 2:
         return SmokeCheck("pods", title, Result.SKIPPED, details="only one node has a pod of the test")
-    if not results:
-        return _not_probed("pods", title)
     wrong = {f"{p.source} → {p.id[5:]}": p.text or "no reply" for p in results if not p.ok}
     return _check_of(
         "pods", title, results, wrong,
@@ -234,8 +231,6 @@ def check_pods(probes: Sequence[ProbeResult], nodes: Sequence[str]) -> SmokeChec
 
 def check_service(probes: Sequence[ProbeResult]) -> SmokeCheck:
     title, results = "a Service responds at its cluster address", [p for p in probes if p.id == "service"]
-    if not results:
-        return _not_probed("service", title)
     return _check_of(
         "service", title, results, {p.source: p.text or "no reply" for p in results if not p.ok},
         "kube-proxy's rules are missing on that node.",
@@ -245,8 +240,6 @@ def check_service(probes: Sequence[ProbeResult]) -> SmokeCheck:
 
 def check_node_ports(probes: Sequence[ProbeResult], port: int) -> SmokeCheck:
     title, results = f"NodePort {port} responds on every node", [p for p in probes if p.id.startswith("nodeport:")]
-    if not results:
-        return _not_probed("nodeport", title)
     return _check_of(
         "nodeport", title, results, {p.id[9:]: p.text or "no reply" for p in results if not p.ok},
         "kube-proxy does not run on these nodes, or a firewall blocks ports 30000 to 32767.",
@@ -277,10 +270,10 @@ def check_balancer(deployed: Deployed, probes: Sequence[ProbeResult]) -> tuple[S
     http = [p for p in probes if p.id == "lb"]
     where = deployed.balancer
     silent = "not probed: no host responded that announces no addresses itself, and a host does not hear its own reply"
-    checks = [] if arp else [SmokeCheck("lb-arp", arp_title, Result.SKIPPED, details=silent)]
+    announced = SmokeCheck("lb-arp", arp_title, Result.SKIPPED, details=silent)
     if arp and arp[0].ok and "not on this network" in arp[0].text:
         details = f"{where} is not on the network of {arp[0].source}: a router needs a route to it"
-        checks = [SmokeCheck("lb-arp", arp_title, Result.SKIPPED, arp[0].source, details)]
+        announced = SmokeCheck("lb-arp", arp_title, Result.SKIPPED, arp[0].source, details)
     elif arp:
         mac = arp[0].text.split()
         found = (
@@ -288,25 +281,19 @@ def check_balancer(deployed: Deployed, probes: Sequence[ProbeResult]) -> tuple[S
             if arp[0].ok and mac
             else ""
         )
-        checked = _check_of(
+        announced = _check_of(
             "lb-arp", arp_title, arp, {p.source: p.text for p in arp if not p.ok},
             "No speaker announces it: MetalLB's speakers are down, or no L2Advertisement names the pool.",
             "mlops-infra metallb status; kubectl -n metallb-system logs -l component=speaker --tail=30",
             details=found,
         )  # fmt: skip
-        checks = [checked]
-    if not http:
-        checks.append(_not_probed("lb-http", http_title))
-    else:
-        wrong = {f"{where} from {p.source}": p.text or "no reply" for p in http if not p.ok}
-        checks.append(
-            _check_of(
-                "lb-http", http_title, http, wrong,
-                "The node that announces it does not serve it (kube-proxy), or a firewall blocks the replies.",
-                "mlops-infra metallb status; kubectl -n kube-system logs ds/kube-proxy",
-            )
-        )  # fmt: skip
-    return tuple(checks)
+    wrong = {f"{where} from {p.source}": p.text or "no reply" for p in http if not p.ok}
+    served = _check_of(
+        "lb-http", http_title, http, wrong,
+        "The node that announces it does not serve it (kube-proxy), or a firewall blocks the replies.",
+        "mlops-infra metallb status; kubectl -n kube-system logs ds/kube-proxy",
+    )  # fmt: skip
+    return announced, served
 
 
 def check_ingress(deployed: Deployed, probes: Sequence[ProbeResult], entrance: str) -> tuple[SmokeCheck, ...]:
@@ -323,8 +310,6 @@ def check_ingress(deployed: Deployed, probes: Sequence[ProbeResult], entrance: s
             checks.append(
                 SmokeCheck(id, title, Result.SKIPPED, details="there is no load balancer in front of the nodes")
             )
-        elif not results:
-            checks.append(_not_probed(id, title))
         else:
             wrong = {p.id: p.text or "no reply" for p in results if not p.ok}
             text = " ".join(wrong.values())
@@ -387,17 +372,13 @@ def _check_of(  # noqa: PLR0917
     *,
     details: str = "",
 ) -> SmokeCheck:
+    if not results:
+        return SmokeCheck(id, title, Result.SKIPPED, details="no probe was sent: an object that it needs did not start")
     seconds, source = max(p.seconds for p in results), _sources(p.source for p in results)
     if not wrong:
         return SmokeCheck(id, title, Result.OK, source, details, seconds=seconds)
-    text = "\n".join(f"{where}: {text}" for where, text in list(wrong.items())[:8])
-    if len(wrong) > 8:
-        text += f"\nand {len(wrong) - 8} more"
+    text = "\n".join(first_lines((f"{where}: {text}" for where, text in wrong.items()), 8))
     return SmokeCheck(id, title, Result.FAILED, source, text, cause, remedy, seconds)
-
-
-def _not_probed(id: str, title: str) -> SmokeCheck:
-    return SmokeCheck(id, title, Result.SKIPPED, details="no probe was sent: an object that it needs did not start")
 
 
 def _sources(names: Iterable[str]) -> str:

@@ -8,6 +8,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from mlops_infra.app.smoke.basic_checks import ProbeResult
@@ -71,11 +72,7 @@ def fetch(address: str, port: int, host: str, path: str, token: str, *, tls: boo
 
 def prediction_at(address: str, port: int, host: str, features: Mapping[str, Any]) -> Callable[[], str]:
     """A request for a prediction of the ML service; returns the body of the reply."""
-
-    def request() -> str:
-        return _http((address, port), "POST", "/predict", host, json.dumps(features))
-
-    return request
+    return partial(_http, (address, port), "POST", "/predict", host, json.dumps(features))
 
 
 def families_at(address: str, port: int, host: str, names: Sequence[str]) -> Callable[[], str]:

@@ -25,7 +25,7 @@ from mlops_infra.app.smoke.full_checks import (
     parse_golden,
     parse_output,
 )
-from mlops_infra.app.smoke.hosts import SmokeRun
+from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import selector_text
 from mlops_infra.phases.addon.registry import addons
@@ -190,10 +190,10 @@ def _send_requests(run: SmokeRun, endpoints: list[Endpoint], golden: Golden, out
             for number, case in enumerate(golden.cases)
         ]
         commands += [(f"{p.id}:metrics", ["families", p.address, str(p.port), p.host]) for p in endpoints]
-        script = render("smoke/full-outside.sh.j2", token=run.token, patience=run.patience, commands=commands)
-        return list(parse_probes(run.run_script(outside, script, run.patience + 30.0), outside))
+        script = render("smoke/full-outside.sh.j2", token=run.token, patience=PATIENCE, commands=commands)
+        return list(parse_probes(run.run_script(outside, script, PATIENCE + 30.0), outside))
     work: list[Callable[[], ProbeResult]] = []
-    patience = run.here(run.patience)
+    patience = run.here(PATIENCE)
     for p in endpoints:
         work += [
             partial(repeat, f"{p.id}:{n}", prediction_at(p.address, p.port, p.host, case.features), patience)

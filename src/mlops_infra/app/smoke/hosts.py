@@ -42,10 +42,6 @@ class SmokeRun:
         return f"mlops-infra-smoke-{self.token}"
 
     @property
-    def patience(self) -> int:
-        return PATIENCE
-
-    @property
     def host(self) -> str:
         return f"{self.token}.smoke.mlops-infra.invalid"
 

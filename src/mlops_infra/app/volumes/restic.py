@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import secrets
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -175,7 +174,7 @@ def raise_failure(lines: Iterable[Line], brief: str) -> None:
 
 
 def _snapshot(place: str, listed: Mapping[str, Any]) -> Snapshot:
-    time = datetime.fromisoformat(re.sub(r"(\.\d{6})\d+", r"\1", listed["time"])).astimezone(UTC)
+    time = datetime.fromisoformat(listed["time"]).astimezone(UTC)
     claim = next((tag for tag in listed["tags"] if "/" in tag), listed["tags"][0])
     is_complete = "incomplete" not in listed["tags"]
     return Snapshot(listed["id"][:8], claim, place, listed["hostname"], listed["paths"][0], time, is_complete)
