@@ -176,7 +176,7 @@ def test_two_batches_at_once_are_refused_by_name(sandbox: Sandbox) -> None:
     with pytest.raises(BatchBusy) as caught:
         sandbox.send(sandbox.batch(change(Shell("other", "touch /tmp/other\n"))))
     sender.join()
-    assert caught.value.holder == slow.id
+    assert caught.value.brief == f"another batch is running on the host: {slow.id}"
     sandbox.run("[ ! -e /tmp/other ]")
     assert sandbox.send(sandbox.batch(change(Shell("other", ":")))).ok
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import socket
-import threading
-import time
 from collections.abc import Iterable
+from concurrent.futures import wait
 from dataclasses import dataclass
+from functools import partial
 
 from mlops_infra.app.status import Status
+from mlops_infra.common.threads import in_background
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.capabilities import HasWebPages
 from mlops_infra.phases.addon.registry import having
@@ -72,20 +73,8 @@ def _missing_names(cluster: Cluster, address: str) -> MissingNames | None:
 
 def _look_up(names: Iterable[str]) -> dict[str, frozenset[str]]:
     """The addresses of those names that resolve in time."""
-    found: dict[str, frozenset[str]] = {}
-
-    def look_up(name: str) -> None:
-        try:
-            answers = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-        except OSError:
-            return
-        found[name] = frozenset(str(answer[4][0]) for answer in answers)
-
     # getaddrinfo has no timeout, and the threads of a pool would be awaited when the program exits.
-    threads = [threading.Thread(target=look_up, args=(name,), daemon=True) for name in names]
-    for thread in threads:
-        thread.start()
-    deadline = time.monotonic() + _LOOKUP_SECONDS
-    for thread in threads:
-        thread.join(max(0.0, deadline - time.monotonic()))
-    return dict(found)
+    lookups = {name: in_background(partial(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM)) for name in names}
+    done, _ = wait(lookups.values(), _LOOKUP_SECONDS)
+    answers = {name: lookup.result() for name, lookup in lookups.items() if lookup in done and not lookup.exception()}
+    return {name: frozenset(str(entry[4][0]) for entry in entries) for name, entries in answers.items()}

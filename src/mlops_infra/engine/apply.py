@@ -30,6 +30,7 @@ from mlops_infra.engine.planner import drift_text
 from mlops_infra.engine.protocol.payload import Batch, BatchBusy, BatchResult, Frame
 from mlops_infra.engine.protocol.wire import new_nonce
 from mlops_infra.engine.quorum import Quorum
+from mlops_infra.engine.result import GOOD
 from mlops_infra.errors import InfraError
 from mlops_infra.resources.api_wait import BUSY
 from mlops_infra.transport.errors import LinkLost, TimedOut, TransportError, TruncatedAnswer
@@ -103,7 +104,7 @@ class Group:
 
     @property
     def failed(self) -> bool:
-        return any(r.outcome not in {Outcome.OK, Outcome.CHANGED} for r in self.results.values())
+        return any(r.outcome not in GOOD for r in self.results.values())
 
     def ordered_results(self) -> list[StepResult]:
         return [self.results[step.id] for step in self.steps]

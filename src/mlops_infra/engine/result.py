@@ -9,9 +9,9 @@ from pathlib import Path
 from mlops_infra.core import Outcome, Plan, StepResult
 from mlops_infra.errors import ExitCode
 
-__all__ = ["RunResult", "exit_code_of"]
+__all__ = ["GOOD", "RunResult", "exit_code_of"]
 
-_GOOD = frozenset({Outcome.OK, Outcome.CHANGED})
+GOOD = frozenset({Outcome.OK, Outcome.CHANGED})
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class RunResult:
 
     @property
     def failed(self) -> tuple[StepResult, ...]:
-        return tuple(r for r in self.results if r.outcome not in _GOOD)
+        return tuple(r for r in self.results if r.outcome not in GOOD)
 
     @property
     def exit_code(self) -> ExitCode:
@@ -44,7 +44,7 @@ def exit_code_of(results: Sequence[StepResult], *, interrupted: bool = False) ->
     """0: all steps succeeded; 3: all steps succeeded on some hosts; 1: failed; 4: no host could be reached."""
     if interrupted:
         return ExitCode.INTERRUPTED
-    bad = {r.id.host for r in results if r.outcome not in _GOOD}
+    bad = {r.id.host for r in results if r.outcome not in GOOD}
     if not bad:
         return ExitCode.DONE
     if all(r.outcome is Outcome.UNREACHABLE for r in results):

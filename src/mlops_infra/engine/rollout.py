@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from mlops_infra.core import Outcome, Phase, Rollout, StepId, StepResult
+from mlops_infra.core import Phase, Rollout, StepId, StepResult
+from mlops_infra.engine.result import GOOD
 
 __all__ = ["RolloutOrder"]
-
-_GOOD = (Outcome.OK, Outcome.CHANGED)
 
 
 class RolloutOrder:
@@ -34,7 +33,7 @@ class RolloutOrder:
             if step in stage:
                 return None
             for one in sorted(stage):
-                if one in results and results[one].outcome not in _GOOD:
+                if one in results and results[one].outcome not in GOOD:
                     return one
         return None
 

@@ -7,11 +7,11 @@ from graphlib import CycleError, TopologicalSorter
 from math import floor
 
 from mlops_infra.core import API, HostProblem, Outcome, Phase, Step, StepId, StepResult
+from mlops_infra.engine.result import GOOD
 from mlops_infra.engine.rollout import RolloutOrder
 
 __all__ = ["Schedule", "may_fail"]
 
-GOOD = frozenset({Outcome.OK, Outcome.CHANGED})
 _COUNTED = frozenset({Outcome.FAILED, Outcome.IN_DOUBT})
 
 

@@ -78,18 +78,14 @@ def _load(target: Target, path: Path) -> PKey:
         raise _problem(target, path, "does not exist", remedy) from error
     except OSError as error:
         raise _problem(target, path, f"cannot be read ({error.strerror})", f"ls -l {path}") from error
-    except PasswordRequiredException as error:
+    except (SSHException, ValueError, TypeError) as error:
+        lacks_password = isinstance(error, TypeError) and "password" in str(error).lower()
+        if not lacks_password and not isinstance(error, PasswordRequiredException):
+            raise _problem(target, path, "is not a private key", f"Try: ssh-keygen -y -f {path}") from error
         key = _from_agent(path) if target.agent else None
         if key is None:
             raise _problem(target, path, "is encrypted and not loaded in an SSH agent", f"ssh-add {path}") from error
         return key
-    except (SSHException, ValueError, TypeError) as error:
-        if isinstance(error, TypeError) and "password" in str(error).lower():
-            key = _from_agent(path) if target.agent else None
-            if key is not None:
-                return key
-            raise _problem(target, path, "is encrypted and not loaded in an SSH agent", f"ssh-add {path}") from error
-        raise _problem(target, path, "is not a private key", f"Try: ssh-keygen -y -f {path}") from error
 
 
 def _from_agent(path: Path) -> PKey | None:

@@ -19,6 +19,7 @@ import paramiko
 from paramiko.hostkeys import HostKeyEntry
 from paramiko.ssh_exception import ChannelException, SSHException
 
+from mlops_infra.common.waiting import attempts
 from mlops_infra.transport.errors import BastionProblem, HostKeyChanged, Refused, Starting, TransportError, where
 from mlops_infra.transport.failures import Transient, changed_key, handshake_problem, raise_handshake_error, unknown_key
 from mlops_infra.transport.identity import Identities
@@ -107,8 +108,7 @@ class Links:
         """An open connection, within the target's connect_timeout, or STARTING. Raises a TransportError."""
         target, keys = self._configured(target)
         with self._identities.login(target, keys) as login:
-            started = time.monotonic()
-            while True:
+            for _ in attempts(STARTING, 2.0):
                 until = time.monotonic() + target.connect_timeout
                 try:
                     return self._persistent(target, login, until)
@@ -116,10 +116,9 @@ class Links:
                     if not target.host_key:
                         raise
                     return self._other_types(target, login, until, error)
-                except Starting:
-                    if time.monotonic() - started > STARTING:
-                        raise
-                    time.sleep(2.0)
+                except Starting as error:
+                    refusal = error
+            raise refusal
 
     def _other_types(
         self, target: Target, login: dict[str, Any], until: float, first: HostKeyChanged

@@ -5,8 +5,10 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
+from mlops_infra.common.threads import in_background
 from mlops_infra.transport.target import Target
 
 __all__ = ["Preconnect"]
@@ -28,10 +30,7 @@ class Preconnect:
         """Start to connect, with one thread per host. The threads are daemons: they do not delay the program's exit."""
         with self._lock:
             new = [target for target in dict.fromkeys(targets) if target not in self._pending][:MAX_THREADS]
-            self._pending |= {target: Future() for target in new}
-            work = [(target, self._pending[target]) for target in new]
-        for target, future in work:
-            threading.Thread(target=self._open, args=(target, future, connect), daemon=True).start()
+            self._pending |= {target: in_background(partial(connect, target)) for target in new}
 
     def take(self, target: Target) -> Any | None:
         """Wait for the connection. None when `start` did not name the target, or when it was taken already.
@@ -48,10 +47,3 @@ class Preconnect:
             left, self._pending = self._pending, {}
         for future in left.values():
             future.add_done_callback(lambda done: None if done.exception() else end(done.result()))
-
-    @staticmethod
-    def _open(target: Target, future: Future[Any], connect: Open) -> None:
-        try:
-            future.set_result(connect(target))
-        except BaseException as error:
-            future.set_exception(error)  # `take` raises it

@@ -16,7 +16,7 @@ from mlops_infra.transport.target import Target
 if TYPE_CHECKING:
     from mlops_infra.transport.link import Links
 
-__all__ = ["USER_SSH_CONFIG", "SshSession", "SshTransport"]
+__all__ = ["USER_SSH_CONFIG", "SshSession", "SshTransport", "ask_once"]
 
 USER_SSH_CONFIG = Path("~/.ssh/config").expanduser()
 
@@ -38,7 +38,7 @@ class SshTransport:
     ) -> None:
         self._known_hosts = known_hosts
         self._ssh_config = ssh_config
-        self._password = _AskedOnce(sudo_password)
+        self._password = ask_once(sudo_password) if sudo_password else None
         self._lock = threading.Lock()
         self._made: Links | None = None
         self._sessions: list[SshSession] = []
@@ -97,16 +97,14 @@ def _close_connection(connection: Any) -> None:
     close_quietly(connection)
 
 
-class _AskedOnce:
-    """A password that the user is asked for once, when the first host needs it."""
+def ask_once(ask: Callable[[str], Secret]) -> Callable[[str], Secret]:
+    """Asks the user once, and returns the same answer to every thread."""
+    lock, known = threading.Lock(), list[Secret]()
 
-    def __init__(self, ask: Callable[[str], Secret] | None) -> None:
-        self._ask = ask
-        self._lock = threading.Lock()
-        self._known: Secret | None = None
+    def once(question: str) -> Secret:
+        with lock:
+            if not known:
+                known.append(ask(question))
+            return known[0]
 
-    def get(self, question: str) -> Secret | None:
-        with self._lock:
-            if self._known is None and self._ask is not None:
-                self._known = self._ask(question)
-            return self._known
+    return once

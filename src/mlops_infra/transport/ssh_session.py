@@ -8,7 +8,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from mlops_infra.core.secret import Secret
 from mlops_infra.core.time_limits import IF_SLOW
@@ -32,7 +32,7 @@ from mlops_infra.transport.target import Target
 if TYPE_CHECKING:
     from mlops_infra.transport.channel import Running
 
-__all__ = ["Passwords", "SshHeld", "SshSession"]
+__all__ = ["SshHeld", "SshSession"]
 
 GRACE = 2.0
 """Seconds by which the local deadline is later than the host's, so that the command's last output still arrives."""
@@ -45,16 +45,10 @@ NOISE = 4096
 """Bytes before READY that are kept."""
 
 
-class Passwords(Protocol):
-    """Where a session gets the password for sudo."""
-
-    def get(self, question: str) -> Secret | None: ...
-
-
 class SshSession:
     """One connection; implements `Session`. Several threads may use it at once, each on its own channel."""
 
-    def __init__(self, target: Target, connection: Any, password: Passwords) -> None:
+    def __init__(self, target: Target, connection: Any, password: Callable[[str], Secret] | None) -> None:
         self.name = target.name
         self.channels = 0
         self._counting = threading.Lock()
@@ -210,13 +204,12 @@ class SshSession:
         """The password for sudo. Raises SudoDenied for this host alone when there is none: no terminal to ask on, or a
         missing file. Other hosts may need no password."""
         question = f"sudo password of {self._target.user} on {self.name} (also tried on other hosts that want one)"
+        if self._password is None:
+            raise no_password(self._target)
         try:
-            password = self._password.get(question)
+            return self._password(question)
         except InfraError as error:
             raise no_password(self._target, f"{error.brief}.") from error
-        if password is None:
-            raise no_password(self._target)
-        return password
 
     def _is_shell(self, running: Running) -> bool:
         """Whether a shell reads commands from stdin, instead of running the one that it was started with."""

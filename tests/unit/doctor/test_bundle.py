@@ -28,6 +28,7 @@ from mlops_infra.testing.facts import scripted
 from mlops_infra.testing.transport import FakeTransport
 from mlops_infra.transport import Reply, Target
 from mlops_infra.transport.errors import Refused
+from mlops_infra.transport.ssh import ask_once
 from mlops_infra.ui.doctor_page import index_page
 
 PLANTED = "planted0secret1value2"
@@ -270,7 +271,7 @@ def test_the_password_is_asked_once_for_two_connections() -> None:
         time.sleep(0.05)
         return Secret("x")
 
-    once = use.ask_once(ask)
+    once = ask_once(ask)
     threads = [threading.Thread(target=once, args=("password",)) for _ in range(3)]
     for thread in threads:
         thread.start()

@@ -77,16 +77,15 @@ def test_noise_is_never_taken_for_an_answer(noise: bytes) -> None:
         parse_batch(Reply(0, noise, ""), BATCH)
 
 
-def test_frames_that_arrived_before_the_break_are_kept() -> None:
-    with pytest.raises(TruncatedBatch) as caught:
+def test_an_answer_that_breaks_off_between_frames_is_incomplete() -> None:
+    with pytest.raises(TruncatedBatch):
         parse_batch(Reply(0, ("\n".join(GOOD[:6]) + "\n").encode(), ""), BATCH)
-    assert [f.resource for f in caught.value.frames] == ["file:/x"] * 2
 
 
 def test_the_reason_why_a_batch_does_not_start_is_reported() -> None:
     with pytest.raises(BatchBusy) as busy:
         parse_batch(Reply(0, f"BUSY {NONCE} b0\n".encode(), ""), BATCH)
-    assert busy.value.holder == "b0"
+    assert busy.value.brief == "another batch is running on the host: b0"
     with pytest.raises(MissingTool, match="tar"):
         parse_batch(Reply(69, b"MISSING tar\n", ""), BATCH)
     with pytest.raises(NoSpace):

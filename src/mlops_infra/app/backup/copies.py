@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
@@ -36,6 +35,7 @@ from mlops_infra.operations.copy_commands import (
 )
 from mlops_infra.transport import Session, Target, Transport
 from mlops_infra.transport.errors import LinkLost, TimedOut, explain
+from mlops_infra.transport.known_hosts import HostKey
 
 __all__ = [
     "CopiedBundle", "CopyResult", "CopyStore", "copy_bundle", "copy_revocations", "copy_store_named", "copy_to_all",
@@ -201,8 +201,7 @@ class FolderCopyStore(_DirectoryCopyStore):
 
 def fingerprint(public_key: str) -> str:
     """`SHA256:…` of a public key line, as `ssh-keygen -lf` prints it."""
-    blob = base64.b64decode(public_key.split()[1])
-    return "SHA256:" + base64.b64encode(hashlib.sha256(blob).digest()).decode().rstrip("=")
+    return HostKey(*public_key.split()[:2]).fingerprint
 
 
 def open_copy_store(place: CopyDestination, context: SiteContext, transport: Transport) -> CopyStore:

@@ -30,7 +30,6 @@ from mlops_infra.app.site.recorded_values import open_running_site
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
 from mlops_infra.common.files import open_atomically
-from mlops_infra.core import Secret
 from mlops_infra.doctor.collect import api_script, host_script, sections
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.doctor.scrub import Scrubber
@@ -38,13 +37,13 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.transport import Target, Transport
+from mlops_infra.transport.ssh import ask_once
 
 __all__ = [
     "Bounds",
     "Collected",
     "SupportBundle",
     "archive",
-    "ask_once",
     "collect",
     "create_bundle",
     "default_path",
@@ -332,19 +331,6 @@ def archive(path: Path, found: Collected, pages: Mapping[str, str]) -> int:
             f"{path} cannot be written: {error.strerror}", remedy="Choose another file: --out FILE."
         ) from error
     return path.stat().st_size
-
-
-def ask_once(ask: Callable[[str], Secret]) -> Callable[[str], Secret]:
-    """Asks the user once, and returns the same answer to every thread."""
-    lock, known = threading.Lock(), list[Secret]()
-
-    def once(question: str) -> Secret:
-        with lock:
-            if not known:
-                known.append(ask(question))
-            return known[0]
-
-    return once
 
 
 def in_background(work: Callable[[], Any]) -> Callable[[float], Any]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
@@ -11,7 +10,7 @@ from typing import Any
 
 from mlops_infra.app.backup.bundle import Manifest, extract, verify
 from mlops_infra.app.restore.bundled_values import bundled_values, value_files
-from mlops_infra.app.site.backup_keys import key_path
+from mlops_infra.app.site.backup_keys import key_path, write_new
 from mlops_infra.app.site.record import RECIPIENT, SECRETS, digest_of, secrets_in
 from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
@@ -103,10 +102,7 @@ def _target(name: str, site: Site) -> Path | None:
 
 def _write(target: Path, content: bytes) -> None:
     try:
-        with os.fdopen(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
-            out.write(content)
-            out.flush()
-            os.fsync(out.fileno())
+        write_new(target, content)
     except OSError as error:
         raise InfraError(
             f"{target} cannot be written: {error.strerror}", remedy="Free some space, or use another directory."

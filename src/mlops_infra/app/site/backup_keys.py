@@ -14,7 +14,17 @@ from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 
-__all__ = ["KeyState", "ensure_key", "export_key", "identities", "key_path", "key_state", "new_key", "recipients"]
+__all__ = [
+    "KeyState",
+    "ensure_key",
+    "export_key",
+    "identities",
+    "key_path",
+    "key_state",
+    "new_key",
+    "recipients",
+    "write_new",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +81,7 @@ def ensure_key(site: Site, pair: tuple[str, Secret] | None = None) -> bool:
     text = f"# created: {_now()}\n# public key: {public}\n{private.reveal()}\n"
     staged = path.with_name(f".{path.name}.{os.getpid()}")
     try:
-        _write_new(staged, text)
+        write_new(staged, text.encode())
         try:
             os.link(staged, path)
         except FileExistsError:
@@ -133,7 +143,7 @@ def export_key(site: Site, to: Path | None) -> Secret:
     text = path.read_text("utf-8")
     if to is not None:
         try:
-            _write_new(to, text)
+            write_new(to, text.encode())
         except OSError as error:
             raise InfraError(
                 f"the key could not be written to {to}: {error.strerror}",
@@ -143,9 +153,10 @@ def export_key(site: Site, to: Path | None) -> Secret:
     return Secret(text)
 
 
-def _write_new(path: Path, text: str) -> None:
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as out:
-        out.write(text)
+def write_new(path: Path, content: bytes) -> None:
+    """Durably writes a file that only its owner can read. Raises OSError, also if the file exists."""
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
+        out.write(content)
         out.flush()
         os.fsync(out.fileno())
 

@@ -13,7 +13,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -42,6 +41,7 @@ from mlops_infra.app.smoke.basic_checks import (
 )
 from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
 from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
+from mlops_infra.common.threads import in_background
 from mlops_infra.core.address import bracketed
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.entrance import entrance_address
@@ -106,7 +106,7 @@ def run_smoke(
         report("connecting to a master")
         # Connections to workers and load balancers are made in the meantime.
         for name in [n.name for n in nodes] + [b.name for b in cluster.hosts.lb]:
-            threading.Thread(target=partial(_preconnect, run, name), daemon=True).start()
+            in_background(partial(run.session, name))  # an error is reported when the host is needed
         masters = _masters(run)
         left = ""
         deployed_on: list[str] = []
@@ -131,11 +131,6 @@ def run_smoke(
 def _from_this_machine(run: SmokeRun) -> bool:
     cluster = run.context.cluster
     return cluster.ssh.bastion is None and can_reach(cluster.endpoint_address, cluster.endpoint_port)
-
-
-def _preconnect(run: SmokeRun, name: str) -> None:
-    with suppress(InfraError):  # reported when the host is needed
-        run.session(name)
 
 
 def _spread(nodes: Sequence[Host], most: int) -> tuple[Host, ...]:

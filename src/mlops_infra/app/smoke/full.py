@@ -10,8 +10,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 
 from mlops_infra.app.smoke.addons import Smoke
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
@@ -26,6 +25,7 @@ from mlops_infra.app.smoke.full_checks import (
     parse_output,
 )
 from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
+from mlops_infra.common.threads import in_background
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import selector_text
 from mlops_infra.phases.addon.registry import addons
@@ -39,7 +39,6 @@ EXAMPLE = "ml-service"
 START = 180
 """Seconds without progress while the image is pulled and the pods start."""
 REPLICAS = 2
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,15 +63,18 @@ class FullTest:
         self._run, self._report = run, report
 
     def start(self, master: str, created: Deployed) -> None:
-        """Deploys in the background. `created`: the ingress class and whether there is a pool."""
+        """Deploys in the background. `created`: the ingress class and whether there is a pool.
+
+        After Ctrl-C nothing waits for this work: its scripts fail when the namespace is deleted.
+        """
         self._report("the ML service of the examples, and a volume")
         self._master = master
         self._smoke = Smoke(self._run, master)
         # Also those that are off: the site may have another program for the same job.
         modules = (addon.checks for addon in addons() if hasattr(addon.checks, "smoke_tests"))
         tests = (test for module in modules for test in module.smoke_tests(self._smoke.cluster))
-        self._addons = [_in_background(partial(test, self._smoke)) for test in tests]
-        self._service = _in_background(partial(_deploy, self._run, created, master))
+        self._addons = [in_background(partial(test, self._smoke)) for test in tests]
+        self._service = in_background(partial(_deploy, self._run, created, master))
 
     def checks(self, deployed: Deployed, *, entrance: str, outside: str) -> tuple[SmokeCheck, ...]:
         """`outside`: the host that probes where this machine cannot; empty: it can."""
@@ -98,20 +100,6 @@ class FullTest:
         for result in (test.result() for test in self._addons):
             found += result if isinstance(result, tuple) else [result]
         return tuple(found)
-
-
-def _in_background(work: Callable[[], _Result]) -> Future[_Result]:
-    """After Ctrl-C nothing waits for it: its script fails when the namespace is deleted."""
-    future: Future[_Result] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except Exception as error:
-            future.set_exception(error)
-
-    Thread(target=run, daemon=True).start()
-    return future
 
 
 def ml_documents(

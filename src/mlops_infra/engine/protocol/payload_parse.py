@@ -25,18 +25,14 @@ _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[\x00-\x08\x0b-\x1f\x7f]")
 
 
 class BatchBusy(InfraError):
-    """Another batch is running on the host. `holder` is its id."""
-
-    holder: str = ""
+    """Another batch is running on the host."""
 
 
 class TruncatedBatch(TruncatedAnswer):
-    """The answer to a batch is incomplete. `frames` are those that arrived; what happened after them is unknown.
+    """The answer to a batch is incomplete. What happened after its last frame is unknown.
 
     An operation that was started may still be running; RESULT_COMMAND returns its result.
     """
-
-    frames: tuple[Frame, ...] = ()
 
 
 @dataclass(slots=True)
@@ -53,14 +49,12 @@ class _Reading:
     verify: bytes | None = None
 
     def truncated(self, why: str, stderr: str) -> NoReturn:
-        error = TruncatedBatch(
+        raise TruncatedBatch(
             f"the answer to a batch is incomplete: {why}",
             details=redact(stderr.strip()[-2000:]),
             cause="The connection or the remote shell ended before the batch did.",
             remedy="Run the same command again: finished work is recognised, and the rest is done.",
         )
-        error.frames = tuple(self.frames[n] for n in sorted(self.frames))
-        raise error
 
 
 def parse_batch(reply: Reply, batch: Batch) -> BatchResult:
@@ -98,13 +92,11 @@ def _refused(head: list[str], batch: Batch, reading: _Reading, reply: Reply) -> 
     if head[1:2] != [batch.nonce]:
         reading.truncated("it belongs to another batch", reply.stderr)
     holder = redact(head[2].strip()) if len(head) > 2 else ""
-    error = BatchBusy(
+    raise BatchBusy(
         "another batch is running on the host" + (f": {holder}" if holder else ""),
         cause="An operation of an earlier run is still running, or another user has started a run.",
         remedy="Wait for its end and run again. On the host: systemctl list-units 'mlops-infra-*'",
     )
-    error.holder = holder
-    raise error
 
 
 def _read_lines(lines: list[bytes], reading: _Reading, reply: Reply) -> int:
