@@ -155,8 +155,7 @@ def rotate(
     """
     from mlops_infra.addons.workbench.rotation import Rotate, Rotated, Rotation
     from mlops_infra.addons.workbench.rotation_view import rotated_shape, rotated_text, rotation_text
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import Proposal, open_platform
+    from mlops_infra.app.platform import Proposal
     from mlops_infra.ui.terminal import as_text, silent
     from mlops_infra.ui.up import run_views
 
@@ -166,7 +165,4 @@ def rotate(
     # The plans of its two runs of `up` have only the Secrets of the logins, which the question has named.
     views = {**run_views(), Proposal: silent, Rotation: as_text(rotation_text), Rotated: as_text(rotated_text)}
     terminal = flow.terminal_of(options, views)
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Rotate(team or "", withdraw_keys))
-    terminal.out.answer(rotated_shape(done))
-    return done.exit_code
+    return flow.apply(flow.request_of(options), terminal, Rotate(team or "", withdraw_keys), rotated_shape).exit_code

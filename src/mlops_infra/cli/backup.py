@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import typer
 
@@ -15,18 +14,12 @@ from mlops_infra.cli.backup_resources import put_back, resources
 from mlops_infra.cli.backup_restore import restore
 from mlops_infra.cli.backup_schedule import schedule
 from mlops_infra.cli.backup_volumes import restore_volume, volumes
-from mlops_infra.cli.options import AllHosts, options_of
+from mlops_infra.cli.options import KEYS, AllHosts, options_of
 from mlops_infra.errors import ExitCode, InfraError
-
-if TYPE_CHECKING:
-    from mlops_infra.app.site.context import SiteContext
-    from mlops_infra.ui.output import Output
 
 app = typer.Typer(help="Encrypted backups of etcd, certificates, configuration and volumes.")
 key = typer.Typer(help="The private key that decrypts backups.")
 app.add_typer(key, name="key")
-
-_KEYS = typer.Option([], "--key", metavar="FILE", help="A private age key (repeatable). Default: the site's.")
 
 
 @app.command()
@@ -57,7 +50,7 @@ def etcd(
 
 
 @app.command("list")
-def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
+def list_(ctx: typer.Context, keys: list[Path] = KEYS) -> int:
     """List bundles, saved objects and backups of volumes.
 
     Newest first; their contents are not verified. Those of volumes are listed by a node. Exit 3: it could not.
@@ -66,7 +59,7 @@ def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
     from mlops_infra.app.backup.listing import list_backups
     from mlops_infra.ui.backup import list_shape, list_text
 
-    out, context = _opened(ctx)
+    out, context = flow.unconnected(options_of(ctx))
     found = list_backups(context, keys)
     out.text(list_text(found, out.style))
     if context.cluster.dumps_ml_database:
@@ -92,7 +85,7 @@ def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
 def show(
     ctx: typer.Context,
     bundle: str = typer.Argument("last", help="A path, a file name, or `last`."),
-    keys: list[Path] = _KEYS,
+    keys: list[Path] = KEYS,
 ) -> None:
     """Show the manifest and the files of a bundle.
 
@@ -102,7 +95,7 @@ def show(
     from mlops_infra.app.backup.chosen import bundle_named, identities_of
     from mlops_infra.ui.backup import manifest_shape, manifest_text
 
-    out, context = _opened(ctx)
+    out, context = flow.unconnected(options_of(ctx))
     path = bundle_named(context, bundle)
     manifest = read_manifest(path, identities_of(context, keys))
     out.text(manifest_text(str(path), manifest, out.style, files=True, verified=False))
@@ -113,7 +106,7 @@ def show(
 def verify(
     ctx: typer.Context,
     bundle: str = typer.Argument("last", help="A path, a file name, or `last`."),
-    keys: list[Path] = _KEYS,
+    keys: list[Path] = KEYS,
     any_cluster: bool = typer.Option(False, "--any-cluster", help="Accept a bundle of another cluster."),
 ) -> None:
     """Read a whole bundle and compare every checksum.
@@ -125,7 +118,7 @@ def verify(
     from mlops_infra.app.backup.chosen import bundle_named, identities_of
     from mlops_infra.ui.backup import manifest_shape, manifest_text
 
-    out, context = _opened(ctx)
+    out, context = flow.unconnected(options_of(ctx))
     path = bundle_named(context, bundle)
     expected = None if any_cluster else identity_of(context.cluster, context.site)
     manifest = verify_bundle(path, identities_of(context, keys), expected)
@@ -154,7 +147,7 @@ def key_path_(ctx: typer.Context) -> None:
     from mlops_infra.app.site.backup_keys import key_state
     from mlops_infra.ui.backup import key_shape, key_text
 
-    out, context = _opened(ctx)
+    out, context = flow.unconnected(options_of(ctx))
     state = key_state(context.cluster, context.site)
     out.text(key_text(state, out.style))
     out.answer(key_shape(state))
@@ -174,7 +167,7 @@ def key_export(
     from mlops_infra.terminal.console import write
     from mlops_infra.ui.backup import key_shape
 
-    out, context = _opened(ctx)
+    out, context = flow.unconnected(options_of(ctx))
     secret = export_key(context.site, file)
     state = key_shape(key_state(context.cluster, context.site))
     if file is not None:
@@ -184,11 +177,3 @@ def key_export(
         out.answer({**state, "private": secret.reveal()})
     else:
         write(sys.stdout, secret.reveal(), redact=str)
-
-
-def _opened(ctx: typer.Context) -> tuple[Output, SiteContext]:
-    from mlops_infra.app.site.context import open_site
-    from mlops_infra.ui.output import Output
-
-    options = options_of(ctx)
-    return Output(as_json=options.json, verbose=options.verbose), open_site(options.config, options.lab)

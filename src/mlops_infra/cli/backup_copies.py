@@ -7,12 +7,10 @@ from pathlib import Path
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.options import options_of
+from mlops_infra.cli.options import KEYS, options_of
 from mlops_infra.errors import ExitCode, InfraError
 
 __all__ = ["copies", "copy", "fetch", "prune"]
-
-_KEYS = typer.Option([], "--key", metavar="FILE", help="A private age key (repeatable). Default: the site's.")
 
 
 def copy(ctx: typer.Context, bundle: str = typer.Argument("last", help="A path, a file name, or `last`.")) -> int:
@@ -49,7 +47,7 @@ def fetch(
     ctx: typer.Context,
     place: str = typer.Argument(..., help="A name from backup.copies.", show_default=False),
     name: str = typer.Argument("last", help="A file name there, or `last`."),
-    keys: list[Path] = _KEYS,
+    keys: list[Path] = KEYS,
 ) -> int:
     """Fetch a bundle from a copy destination, and verify it.
 
@@ -64,7 +62,7 @@ def fetch(
     return ExitCode.DONE
 
 
-def prune(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
+def prune(ctx: typer.Context, keys: list[Path] = KEYS) -> int:
     """Remove old bundles here and at all copy destinations.
 
     The newest backup.keep bundles stay; with backup.remove_by_age not those older than backup.keep_days. Nothing is
@@ -73,15 +71,10 @@ def prune(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
     """
     from mlops_infra.app.backup.age_question import ask_about_age
     from mlops_infra.app.backup.prune import Prune, Pruned, Retention
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.backup_copies import pruned_shape, pruned_text, retention_text
     from mlops_infra.ui.terminal import as_text
 
     options = options_of(ctx)
     terminal = flow.terminal_of(options, {Retention: as_text(retention_text), Pruned: as_text(pruned_text)})
     ask_about_age(flow.request_of(options), terminal)
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Prune(keys))
-    terminal.out.answer(pruned_shape(done))
-    return done.exit_code
+    return flow.apply(flow.request_of(options), terminal, Prune(keys), pruned_shape).exit_code

@@ -58,8 +58,6 @@ def put_back(
     Examples:  mlops-infra backup put-back -n shop  |  mlops-infra backup put-back --object shop/ConfigMap/prices
     """
     from mlops_infra.app.backup.resources import Selection
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.app.restore.put_back import ObjectChanges, PutBack, PutBackResult
     from mlops_infra.ui.backup_resources import changes_text, put_back_shape, put_back_text
     from mlops_infra.ui.terminal import as_text
@@ -70,7 +68,4 @@ def put_back(
     shown = partial(changes_text, all_lines=options.verbose > 0)
     terminal = flow.terminal_of(options, {ObjectChanges: as_text(shown), PutBackResult: as_text(put_back_text)})
     kind = PutBack(file, Selection(frozenset(namespaces), frozenset(objects)), keys, any_cluster)
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, kind)
-    terminal.out.answer(put_back_shape(done))
-    return done.exit_code
+    return flow.apply(flow.request_of(options), terminal, kind, put_back_shape).exit_code

@@ -7,18 +7,15 @@ from pathlib import Path
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.options import options_of
-from mlops_infra.errors import UsageError
+from mlops_infra.cli.options import KEYS, options_of
 
 __all__ = ["restore"]
-
-_KEYS = typer.Option([], "--key", metavar="FILE", help="A private age key (repeatable). Default: the site's.")
 
 
 def restore(
     ctx: typer.Context,
     bundle: str = typer.Argument("last", help="A path, a file name, or `last`."),
-    keys: list[Path] = _KEYS,
+    keys: list[Path] = KEYS,
     roll_back: bool = typer.Option(False, "--roll-back", help="Restore even if etcd works: discards its changes."),
     allow_volume_loss: bool = typer.Option(
         False, "--allow-volume-loss", help="Continue with empty volumes where their backups cannot be read."
@@ -35,19 +32,13 @@ def restore(
 
     Examples:  mlops-infra backup restore  |  mlops-infra backup restore x.tar.age --key /media/usb/mlops-key.txt
     """
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.app.restore.run_restore import RestoreCluster, recover_missing_site
     from mlops_infra.ui.backup import steps_of
     from mlops_infra.ui.backup_restore import restore_views, restored_shape
 
     options = options_of(ctx)
-    if options.limit:
-        raise UsageError("--limit is not possible: a restore always covers all masters")
+    options.refuse_limit("a restore always covers all masters")
     terminal = flow.terminal_of(options, restore_views(verbose=options.verbose))
     recover_missing_site(options.config, bundle, keys, terminal, lab=options.lab)
     wanted = RestoreCluster(bundle, steps_of(terminal.out), keys, roll_back, allow_volume_loss)
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, wanted)
-    terminal.out.answer(restored_shape(done))
-    return done.exit_code
+    return flow.apply(flow.request_of(options), terminal, wanted, restored_shape).exit_code

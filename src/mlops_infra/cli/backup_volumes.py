@@ -45,14 +45,10 @@ def restore_volume(
 
     Example:  mlops-infra backup restore-volume shop/database --to worker-2
     """
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.app.volumes.restore import RestoreVolume
     from mlops_infra.ui.volumes import restore_views, restored_shape
 
     options = options_of(ctx)
     terminal = flow.terminal_of(options, restore_views())
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, RestoreVolume(claim, node, snapshot))
-    terminal.out.answer(restored_shape(done))
-    return done.exit_code
+    wanted = RestoreVolume(claim, node, snapshot)
+    return flow.apply(flow.request_of(options), terminal, wanted, restored_shape).exit_code

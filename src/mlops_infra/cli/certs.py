@@ -38,13 +38,8 @@ def renew(
     not renewed.
     """
     from mlops_infra.app.certificates import Renew
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.certificates import renew_views, renewed_shape
 
     options = options_of(ctx)
     terminal = flow.terminal_of(options, renew_views())
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Renew(everything))
-    terminal.out.answer(renewed_shape(done))
-    return done.exit_code
+    return flow.apply(flow.request_of(options), terminal, Renew(everything), renewed_shape).exit_code

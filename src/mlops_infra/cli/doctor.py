@@ -81,16 +81,11 @@ def doctor(
 
 
 def _fix(options: Options, checks: frozenset[str] | None) -> int:
-    from mlops_infra.app.change import change
     from mlops_infra.app.doctor.fix import Fix
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.doctor_fix import fix_views, fixed_shape
 
     terminal = flow.terminal_of(options, fix_views(all_lines=options.verbose > 0))
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Fix(checks))
-    terminal.out.answer(fixed_shape(done))
-    return done.exit_code
+    return flow.apply(flow.request_of(options), terminal, Fix(checks), fixed_shape).exit_code
 
 
 def _check(options: Options, *, watch: bool, since_last: bool, fix: bool) -> None:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 import typer
 
+from mlops_infra.cli import flow
 from mlops_infra.cli.options import options_of
 
 app = typer.Typer()
@@ -24,11 +25,10 @@ def events(
     """
     from mlops_infra.app.platform import Request, open_platform
     from mlops_infra.app.report import events as use
-    from mlops_infra.ui.output import Output
     from mlops_infra.ui.stream import events_text
 
     options = options_of(ctx)
-    out = Output(as_json=options.json, verbose=options.verbose)
+    out = flow.output_of(options)
     with open_platform(Request(options.config, options.lab), out.ask_secret) as platform:
         if watch:
             for fresh in use.watch(platform, interval, out.aside, warnings=warnings, about=options.limit):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import typer
 
+from mlops_infra.cli import flow
 from mlops_infra.cli.options import options_of
 
 app = typer.Typer()
@@ -22,10 +23,8 @@ def explain(
     from mlops_infra.doctor.catalogue import CHECKS
     from mlops_infra.terminal.console import table
     from mlops_infra.ui.doctor import explanation_text
-    from mlops_infra.ui.output import Output
 
-    options = options_of(ctx)
-    out = Output(as_json=options.json, verbose=options.verbose)
+    out = flow.output_of(options_of(ctx))
     if not check:
         out.text("\n".join(table([("CHECK", "QUESTION"), *((c.id, c.title) for c in CHECKS)], out.style)))
         out.answer({"checks": [{"id": c.id, "title": c.title, "severity": c.severity.word} for c in CHECKS]})

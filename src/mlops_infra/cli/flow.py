@@ -13,6 +13,7 @@ from mlops_infra.errors import ExitCode, InfraError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
+    from mlops_infra.app.change import PlatformChange
     from mlops_infra.app.platform import Platform, Request
     from mlops_infra.app.site.context import SiteContext
     from mlops_infra.terminal.console import Style
@@ -20,7 +21,18 @@ if TYPE_CHECKING:
     from mlops_infra.ui.output import Output
     from mlops_infra.ui.terminal import Terminal, View
 
-__all__ = ["connected", "converge", "output_of", "plan", "request_of", "show", "status", "terminal_of"]
+__all__ = [
+    "apply",
+    "connected",
+    "converge",
+    "output_of",
+    "plan",
+    "request_of",
+    "show",
+    "status",
+    "terminal_of",
+    "unconnected",
+]
 
 State = TypeVar("State")
 
@@ -104,6 +116,19 @@ def show(
     return state
 
 
+def apply(
+    request: Request, terminal: Terminal, kind: PlatformChange[Any, State], shape: Callable[[State], dict[str, Any]]
+) -> State:
+    """Makes one change to the platform, and prints its result. Returns the result, for the exit code."""
+    from mlops_infra.app.change import change
+    from mlops_infra.app.platform import open_platform
+
+    with open_platform(request, terminal.ask_secret) as platform:
+        done = change(platform, terminal, kind)
+    terminal.out.answer(shape(done))
+    return done
+
+
 @contextmanager
 def connected(options: Options) -> Iterator[tuple[Output, SiteContext, SshTransport]]:
     """For commands that use the hosts without a plan."""
@@ -114,6 +139,13 @@ def connected(options: Options) -> Iterator[tuple[Output, SiteContext, SshTransp
     context = open_running_site(options.config, out.ask_secret, lab=options.lab)
     with closing(transport_of(context, out.ask_secret)) as transport:
         yield out, context, transport
+
+
+def unconnected(options: Options) -> tuple[Output, SiteContext]:
+    """For commands that need only the files on this machine, or that connect by themselves."""
+    from mlops_infra.app.site.context import open_site
+
+    return output_of(options), open_site(options.config, options.lab)
 
 
 def request_of(options: Options, **asked: Any) -> Request:

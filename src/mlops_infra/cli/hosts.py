@@ -4,20 +4,15 @@ from __future__ import annotations
 
 from contextlib import closing
 from enum import StrEnum
-from typing import TYPE_CHECKING
 
 import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.maintenance import app as maintenance
-from mlops_infra.cli.options import Options, options_of
+from mlops_infra.cli.options import options_of
 from mlops_infra.cli.parts import PARTS
 from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS
 from mlops_infra.errors import ExitCode
-
-if TYPE_CHECKING:
-    from mlops_infra.app.site.context import SiteContext
-    from mlops_infra.ui.output import Output
 
 
 class Reboot(StrEnum):
@@ -41,7 +36,8 @@ def ping(ctx: typer.Context) -> int:
     from mlops_infra.app.hosts import ping as ping_hosts
     from mlops_infra.ui.hosts import ping_shape, ping_text
 
-    options, out, context = _opened(ctx)
+    options = options_of(ctx)
+    out, context = flow.unconnected(options)
     hosts = chosen(context, options.limit)
     with closing(transport_of(context, out.ask_secret)) as transport:
         found = ping_hosts(transport, hosts)
@@ -60,7 +56,8 @@ def list_(ctx: typer.Context) -> None:
     from mlops_infra.app.hosts import chosen
     from mlops_infra.ui.hosts import list_shape, list_text
 
-    options, out, context = _opened(ctx)
+    options = options_of(ctx)
+    out, context = flow.unconnected(options)
     rows = [(target, context.cluster.role(name)) for name, target in chosen(context, options.limit).items()]
     out.text(list_text(rows))
     out.answer(list_shape(rows))
@@ -111,7 +108,8 @@ def exec_(
     from mlops_infra.app.hosts import chosen, exit_code, run_everywhere, transport_of
     from mlops_infra.ui.hosts import output_line, ran_shape, ran_text
 
-    options, out, context = _opened(ctx)
+    options = options_of(ctx)
+    out, context = flow.unconnected(options)
     hosts = chosen(context, options.limit)
     style = out.style
     with closing(transport_of(context, out.ask_secret)) as transport:
@@ -163,10 +161,8 @@ def patch(
     """
     from dataclasses import replace
 
-    from mlops_infra.app.change import change
     from mlops_infra.app.nodes.patch import Patch
     from mlops_infra.app.outage.leaving import Allowed
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.patch import patch_views, patched_shape
 
     options = options_of(ctx)
@@ -175,15 +171,4 @@ def patch(
         (*(hosts or ()), *options.limit), reboot is Reboot.AUTO, Allowed(pods=allow_pod_loss, jobs=evict_jobs)
     )
     # Masters that are not meant still drain nodes and tell about etcd.
-    with open_platform(replace(flow.request_of(options), limit=()), terminal.ask_secret) as platform:
-        done = change(platform, terminal, wanted)
-    terminal.out.answer(patched_shape(done))
-    return done.exit_code
-
-
-def _opened(ctx: typer.Context) -> tuple[Options, Output, SiteContext]:
-    from mlops_infra.app.site.context import open_site
-    from mlops_infra.ui.output import Output
-
-    options = options_of(ctx)
-    return options, Output(as_json=options.json, verbose=options.verbose), open_site(options.config, options.lab)
+    return flow.apply(replace(flow.request_of(options), limit=()), terminal, wanted, patched_shape).exit_code

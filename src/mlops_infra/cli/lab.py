@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import typer
 
-from mlops_infra.cli.options import Options, options_of
+from mlops_infra.cli.options import DEFAULT_CONFIG, Options, options_of
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.lab.fault_kinds import Fault
 from mlops_infra.ui import lab as ui
@@ -113,7 +113,8 @@ def reset(ctx: typer.Context, hosts: list[str] = _HOSTS) -> None:
 
     options = options_of(ctx)
     what = ", ".join(hosts) if hosts else "all hosts"
-    _confirm(options, f"Delete all data on {what} of the lab?")
+    if not options.yes:
+        typer.confirm(f"Delete all data on {what} of the lab?", abort=True, err=True)
     make_bare(hosts or [], _named(options), ui.progress())
 
 
@@ -227,8 +228,6 @@ def run(
 
 def _named(options: Options) -> Path | None:
     """The cluster.yaml of the lab; None where no file is here: the lab that is running is used then."""
-    from mlops_infra.cli.options import DEFAULT_CONFIG
-
     return options.config if options.config != DEFAULT_CONFIG or options.config.exists() else None
 
 
@@ -238,11 +237,6 @@ def _show_status(options: Options) -> bool:
     found = statuses(_named(options))
     ui.show_status(found, as_json=options.json)
     return ui.is_healthy(found)
-
-
-def _confirm(options: Options, question: str) -> None:
-    if not options.yes:
-        typer.confirm(question, abort=True, err=True)
 
 
 def _become(command: list[str]) -> NoReturn:

@@ -8,7 +8,7 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import AllHosts, options_of
-from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS, check_limit
+from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS
 
 if TYPE_CHECKING:
     from mlops_infra.app.nodes.maintenance import EndMaintenance, StartMaintenance
@@ -52,14 +52,9 @@ def off(ctx: typer.Context, host: str = _NODE) -> int:
 
 
 def _change(ctx: typer.Context, wanted: StartMaintenance | EndMaintenance) -> int:
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.maintenance import maintained_shape, maintenance_views
 
     options = options_of(ctx)
-    check_limit(options)
+    options.refuse_limit("the other hosts follow the change")
     terminal = flow.terminal_of(options, maintenance_views())
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, wanted)
-    terminal.out.answer(maintained_shape(done))
-    return done.exit_code
+    return flow.apply(flow.request_of(options), terminal, wanted, maintained_shape).exit_code

@@ -6,44 +6,21 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.allow import RESULT_LOSS
 from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.part_group import group
-from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS, check_limit
-from mlops_infra.cli.remove import remove as remove_node
+from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, POD_LOSS, VOLUME_LOSS, add_remove
 
 app = group("masters", has_status=True)
 
-
-@app.command(
-    cls=AllHosts, epilog="Examples:  mlops-infra masters remove master-3  |  mlops-infra masters remove master-3 --yes"
-)
-def remove(
-    ctx: typer.Context,
-    name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
-    *,
-    allow_volume_loss: bool = VOLUME_LOSS,
-    allow_result_loss: bool = RESULT_LOSS,
-    allow_ml_data_loss: bool = ML_DATA_LOSS,
-    allow_pod_loss: bool = POD_LOSS,
-    evict_jobs: bool = EVICT_JOBS,
-    move_volumes_to: str = MOVE_VOLUMES,
-) -> int:
+add_remove(
+    app,
+    "masters",
     """Remove a master from the cluster and from cluster.yaml.
 
     Like `workers remove`; another master also removes its etcd member. Refuses if etcd would lose its majority. If
     another machine takes its place, use `masters replace`.
 
     Exit codes: as `up`.
-    """
-    return remove_node(
-        ctx,
-        name,
-        "masters",
-        volumes=allow_volume_loss,
-        pods=allow_pod_loss,
-        jobs=evict_jobs,
-        ml_data=allow_ml_data_loss,
-        results=allow_result_loss,
-        volumes_to=move_volumes_to,
-    )
+    """,
+)
 
 
 @app.command(
@@ -74,17 +51,15 @@ def replace(
 
     Exit codes: as `up`.
     """
-    from mlops_infra.app.change import change
     from mlops_infra.app.nodes.replace import ReplaceMaster
     from mlops_infra.app.outage.leaving import Allowed
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.app.trust import HostKeys, trust
     from mlops_infra.ui.departure import departed_shape, departure_views
     from mlops_infra.ui.hosts import keys_text
     from mlops_infra.ui.terminal import as_text
 
     options = options_of(ctx)
-    check_limit(options)
+    options.refuse_limit("the other hosts follow the change")
     views = departure_views(f"the machine joins as {name}, as `up` does it.")
     views[HostKeys] = as_text(lambda found, style: keys_text(found.keys, style))
     terminal = flow.terminal_of(options, views)
@@ -95,7 +70,5 @@ def replace(
         lambda context: trust(context, terminal, [name], fingerprint, replace=True),
         allow_reset,
     )
-    with open_platform(flow.request_of(options, allow_result_loss=allow_result_loss), terminal.ask_secret) as platform:
-        done = change(platform, terminal, wanted)
-    terminal.out.answer(departed_shape(done))
-    return done.exit_code
+    request = flow.request_of(options, allow_result_loss=allow_result_loss)
+    return flow.apply(request, terminal, wanted, departed_shape).exit_code

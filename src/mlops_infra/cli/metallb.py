@@ -44,15 +44,11 @@ def set_pool(
     from mlops_infra.addons.metallb.addresses import PoolChange, PoolRequest
     from mlops_infra.addons.metallb.set_pool import PoolSet, SetPool
     from mlops_infra.addons.metallb.view import change_text, pool_set_shape, pool_set_text
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.terminal import as_text
     from mlops_infra.ui.up import run_views
 
     options = options_of(ctx)
     views = {**run_views(), PoolChange: as_text(change_text), PoolSet: as_text(pool_set_text)}
     terminal = flow.terminal_of(options, views)
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, SetPool(PoolRequest(tuple(ranges), pool, allow_readdress)))
-    terminal.out.answer(pool_set_shape(done))
-    return done.exit_code
+    wanted = SetPool(PoolRequest(tuple(ranges), pool, allow_readdress))
+    return flow.apply(flow.request_of(options), terminal, wanted, pool_set_shape).exit_code

@@ -92,8 +92,7 @@ def restore(
     from mlops_infra.ui.up import up_shape, up_views
 
     options = options_of(ctx)
-    if options.limit:
-        raise UsageError("--limit is not possible: the stores are on several nodes")
+    options.refuse_limit("the stores are on several nodes")
     if database is None and (keys or allow_result_loss or allow_data_loss):
         raise UsageError("--key and the options that allow a loss need --database", remedy="Add --database last.")
     kind: PlatformChange[Any, Followed] = RestoreMl()
@@ -129,8 +128,7 @@ def migrate(
     from mlops_infra.ui.up import up_shape, up_views
 
     options = options_of(ctx)
-    if options.limit:
-        raise UsageError("--limit is not possible: the stores are on several nodes")
+    options.refuse_limit("the stores are on several nodes")
     if abort and delete_old_data:
         raise UsageError("--abort cannot be combined with --delete-old-data")
     texts = {Migration: as_text(migration_text), OldData: as_text(old_data_text), OldDataDeleted: as_text(deleted_text)}
@@ -156,17 +154,12 @@ def collect(ctx: typer.Context) -> int:
     """
     from mlops_infra.addons.ml.collect import Collect, Collected, Garbage
     from mlops_infra.addons.ml.collect_view import collected_shape, collected_text, garbage_text
-    from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.terminal import as_text
 
     options = options_of(ctx)
-    if options.limit:
-        raise UsageError("--limit is not possible: the stores are on several nodes")
+    options.refuse_limit("the stores are on several nodes")
     terminal = flow.terminal_of(options, {Garbage: as_text(garbage_text), Collected: as_text(collected_text)})
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Collect())
-    terminal.out.answer(collected_shape(done))
+    done = flow.apply(flow.request_of(options), terminal, Collect(), collected_shape)
     return ExitCode.FAILED if done.deleted.problems else ExitCode.DONE
 
 
@@ -187,8 +180,7 @@ def delete_team_data(
     from mlops_infra.ui.terminal import as_text
 
     options = options_of(ctx)
-    if options.limit:
-        raise UsageError("--limit is not possible: the data is on several nodes")
+    options.refuse_limit("the data is on several nodes")
     views = {TeamData: as_text(team_data_text), TeamDataDeleted: as_text(team_deleted_text)}
     terminal = flow.terminal_of(options, views)
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:

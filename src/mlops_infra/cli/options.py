@@ -25,10 +25,12 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from mlops_infra.client.cli.repeats import refuse_repeats
+from mlops_infra.errors import UsageError
 
-__all__ = ["DEFAULT_CONFIG", "AllHosts", "Options", "adopt", "common_parameters", "options_of"]
+__all__ = ["DEFAULT_CONFIG", "KEYS", "AllHosts", "Options", "adopt", "common_parameters", "options_of"]
 
 DEFAULT_CONFIG = Path("cluster.yaml")
+KEYS = typer.Option([], "--key", metavar="FILE", help="A private age key (repeatable). Default: the site's.")
 _META = "mlops_infra.options"
 
 
@@ -53,6 +55,11 @@ class Options:
         if self.lab:
             words.append("--lab")
         return tuple(words)
+
+    def refuse_limit(self, reason: str) -> None:
+        """Raises UsageError if `--limit` is given."""
+        if self.limit:
+            raise UsageError(f"--limit is not possible: {reason}")
 
 
 class AllHosts(TyperCommand):

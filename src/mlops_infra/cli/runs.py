@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import typer
 
-from mlops_infra.cli.options import Options, options_of
-
-if TYPE_CHECKING:
-    from mlops_infra.model.site import Site
+from mlops_infra.cli import flow
+from mlops_infra.cli.options import options_of
 
 app = typer.Typer(help="List and show earlier runs.")
 
@@ -21,12 +18,12 @@ def list_(ctx: typer.Context) -> None:
     """List the stored runs, newest first."""
     from mlops_infra.app.json_shapes import run_shape
     from mlops_infra.app.site.runs import list_runs
-    from mlops_infra.ui.output import Output
+    from mlops_infra.model.site import Site
     from mlops_infra.ui.report import runs_text
 
     options = options_of(ctx)
-    out = Output(as_json=options.json)
-    runs = list_runs(_site(options).runs)
+    out = flow.output_of(options)
+    runs = list_runs(Site(options.config, lab=options.lab).runs)
     out.text(runs_text(runs, out.style))
     out.answer({"runs": [run_shape(run) for run in runs]})
 
@@ -44,12 +41,12 @@ def show(
     from mlops_infra.app.json_shapes import run_shape
     from mlops_infra.app.site.runs import read_run
     from mlops_infra.app.site.timeline import spans_of
-    from mlops_infra.ui.output import Output
+    from mlops_infra.model.site import Site
     from mlops_infra.ui.timeline import timeline_page, timeline_text
 
     options = options_of(ctx)
-    out = Output(as_json=options.json, verbose=options.verbose)
-    found = read_run(_site(options).runs, run)
+    out = flow.output_of(options)
+    found = read_run(Site(options.config, lab=options.lab).runs, run)
     spans = spans_of(found)
     if html is not None:
         html.write_text(timeline_page(found, spans), "utf-8")
@@ -59,9 +56,3 @@ def show(
         fields = {k: v for k, v in record.items() if k not in ("at", "what")}
         out.text(f"  {record.get('what', '')}  {json.dumps(fields)}")
     out.answer({"run": run_shape(found, records=True)})
-
-
-def _site(options: Options) -> Site:
-    from mlops_infra.model.site import Site
-
-    return Site(options.config, lab=options.lab)

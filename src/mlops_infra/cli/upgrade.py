@@ -7,7 +7,7 @@ from pathlib import Path
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.options import AllHosts, options_of
+from mlops_infra.cli.options import KEYS, AllHosts, options_of
 from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS
 from mlops_infra.errors import ExitCode, UsageError
 
@@ -16,7 +16,6 @@ __all__ = ["app"]
 app = typer.Typer(help="Upgrade Kubernetes, release by release, and the other components.")
 
 _TO = typer.Option("", "--to", metavar="VERSION", help="Kubernetes: 1.33, or 1.33.4. Default: the next minor release.")
-_KEYS = typer.Option([], "--key", metavar="FILE", help="A private age key (repeatable). Default: the site's.")
 _COMPONENTS = typer.Argument(
     None,
     metavar="[COMPONENT]...",
@@ -61,7 +60,7 @@ def rehearse(
     ctx: typer.Context,
     bundle: str = typer.Argument("last", help="A backup of the platform: a path, a file name, or `last`."),
     to: str = _TO,
-    keys: list[Path] = _KEYS,
+    keys: list[Path] = KEYS,
     keep: bool = typer.Option(False, "--keep", help="Leave the copy running afterwards, to look at it."),
 ) -> int:
     """Try an upgrade on a copy of the platform on this machine.
@@ -112,22 +111,18 @@ def apply(
 
     Exit codes: 0 done, 1 failed, 2 done but the smoke test fails, 3 done on some hosts.
     """
-    from mlops_infra.app.change import change
     from mlops_infra.app.outage.leaving import Allowed
-    from mlops_infra.app.platform import open_platform
     from mlops_infra.app.upgrade.apply import Upgrade
     from mlops_infra.ui.backup import steps_of
     from mlops_infra.ui.upgrade import upgrade_views, upgraded_shape
 
     options = options_of(ctx)
-    if options.limit:
-        raise UsageError("--limit is not possible: an upgrade covers all nodes")
+    options.refuse_limit("an upgrade covers all nodes")
     allowed = Allowed(pods=allow_pod_loss, jobs=evict_jobs)
     terminal = flow.terminal_of(options, upgrade_views(verbose=options.verbose))
-    with open_platform(flow.request_of(options, allow_data_loss=allow_data_loss), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Upgrade(to, tuple(components or ()), steps_of(terminal.out), allowed))
-    terminal.out.answer(upgraded_shape(done))
-    return done.exit_code
+    wanted = Upgrade(to, tuple(components or ()), steps_of(terminal.out), allowed)
+    request = flow.request_of(options, allow_data_loss=allow_data_loss)
+    return flow.apply(request, terminal, wanted, upgraded_shape).exit_code
 
 
 @app.command(epilog="Example:  mlops-infra upgrade status")
