@@ -29,15 +29,7 @@ CNI_PLUGINS = ("main/bridge", "main/loopback", "ipam/host-local", "meta/portmap"
 def kubernetes(version: str) -> GoProgram:
     """The programs of Kubernetes; `version` is e.g. 1.31.4."""
     stamp = "k8s.io/component-base/version"
-    commands = (
-        "kubeadm",
-        "kubelet",
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kube-scheduler",
-        "kube-proxy",
-        "kubectl",
-    )
+    commands = ("kubeadm", "kubelet", *CONTROL_PLANE, "kubectl")
     return GoProgram(
         name="kubernetes",
         module="k8s.io/kubernetes",

@@ -42,7 +42,7 @@ def kubernetes_from_conda(version: str, cache: Cache, say: Say) -> Path | None:
     """The directory with the programs of a release such as 1.31.4, or None where conda-forge does not have it or cannot
     be reached."""
     packages = {
-        name: _artifact(file, version)
+        name: _package("kubernetes", version, file, PACKAGES[file])
         for name in PROGRAMS
         for file in PACKAGES
         if file.startswith(f"{name}-{version}-")
@@ -93,10 +93,6 @@ def _unpack(item: Artifact, programs: tuple[str, ...], into: Path, cache: Cache)
     content = _tarball(item, "pkg", cache)
     unpack = ["tar", "--extract", "--zstd", "--strip-components=1", "--no-same-owner"]
     run([*unpack, *(f"bin/{name}" for name in programs)], cwd=into, stdin=content, what=f"unpack {item.filename}")
-
-
-def _artifact(file: str, version: str) -> Artifact:
-    return _package("kubernetes", version, file, PACKAGES[file])
 
 
 def _package(name: str, version: str, file: str, sha256: str) -> Artifact:

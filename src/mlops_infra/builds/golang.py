@@ -11,6 +11,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -20,7 +21,7 @@ from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.programs import follow, run
 from mlops_infra.mirror.progress import MirrorError, Say
 
-__all__ = ["GoProgram", "Toolchain", "build", "find_go", "libraries_of"]
+__all__ = ["GoProgram", "Toolchain", "build", "copy_module", "find_go", "libraries_of"]
 
 OLDEST_GO = (1, 26, 6)
 """crictl requires it."""
@@ -61,6 +62,7 @@ class Toolchain:
     def module(self, path: str, version: str, scratch: Path) -> Path:
         """The unpacked source code of a module in Go's cache, identical to its tag."""
         if not (scratch / "go.mod").exists():
+            scratch.mkdir(parents=True, exist_ok=True)
             self.output("mod", "init", "probe", cwd=scratch, what="start a Go module")
         self.output(
             "mod", "download", f"{path}@{version}", cwd=scratch, what=f"download the Go module {path} {version}"
@@ -232,16 +234,19 @@ def _compile(
     shutil.rmtree(work)
 
 
-def _copy_source(program: GoProgram, toolchain: Toolchain, copy: Path) -> None:
-    """Copies the module with its edits, and without the imports that register the plugins to leave out."""
-    probe = copy.with_name(".probe")
-    probe.mkdir()
-    original = toolchain.module(program.module, program.version, probe)
-    shutil.rmtree(probe)
+def copy_module(toolchain: Toolchain, module: str, version: str, copy: Path, *left_out: str) -> None:
+    """Makes a writable copy of a module, without the files whose names match one of the patterns `left_out`."""
+    with tempfile.TemporaryDirectory(dir=copy.parent) as probe:
+        original = toolchain.module(module, version, Path(probe))
     # Files in Go's cache are read-only.
-    shutil.copytree(original, copy, ignore=shutil.ignore_patterns("*_test.go"), copy_function=shutil.copyfile)
+    shutil.copytree(original, copy, ignore=shutil.ignore_patterns(*left_out), copy_function=shutil.copyfile)
     for folder in (copy, *(path for path in copy.rglob("*") if path.is_dir())):
         folder.chmod(0o755)
+
+
+def _copy_source(program: GoProgram, toolchain: Toolchain, copy: Path) -> None:
+    """Copies the module with its edits, and without the imports that register the plugins to leave out."""
+    copy_module(toolchain, program.module, program.version, copy, "*_test.go")
     names = "|".join(re.escape(f"{program.module}/{path}") for path in program.left_out)
     for path in copy.rglob("*.go"):
         text = path.read_text()
@@ -266,7 +271,6 @@ def libraries_of(version: str, cache: Cache, toolchain: Toolchain) -> dict[str, 
 
     def make(into: Path) -> None:
         probe = into / "probe"
-        probe.mkdir()
         own = (toolchain.module(KUBERNETES, f"v{version}", probe) / "go.mod").read_text()
         required = "".join(re.findall(r"^require \((.*?)^\)", own, re.MULTILINE | re.DOTALL))
         found = dict(re.findall(r"^\t(\S+) (v\S+)", required, re.MULTILINE))

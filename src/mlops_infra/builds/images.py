@@ -119,7 +119,6 @@ class ImageMaker:
         reference = f"registry.k8s.io/pause:{versions.pause}"
         self._say(f"image {reference}")
         scratch = self._cache.root / ".modules"
-        scratch.mkdir(parents=True, exist_ok=True)
         source = toolchain.module("k8s.io/kubernetes", f"v{versions.kubernetes}", scratch) / "build/pause/linux/pause.c"
         recipe: Recipe = {"kind": "pause", "source": sha256_file(source), "version": versions.pause}
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-import urllib.error
-import urllib.request
 from functools import partial
 from pathlib import Path
 from typing import Literal
+
+import httpx
 
 from mlops_infra.builds.prebuilt import buildable
 from mlops_infra.builds.recipes.workbench import uv_images
@@ -31,16 +31,12 @@ PROBE_SECONDS = 3.0
 
 def usable_source(probe: str = PROBE_URL, deadline: float = PROBE_SECONDS) -> Literal["source", "upstream"]:
     """ "upstream" if the registry of Kubernetes is reachable from here, else "source"."""
-    request = urllib.request.Request(probe, method="HEAD")  # noqa: S310  (a constant https URL)
     try:
-        with urllib.request.urlopen(request, timeout=deadline, context=client_context()):  # noqa: S310
-            return "upstream"
-    except urllib.error.HTTPError as error:
-        with error:
-            # A registry responds with 401 without a token; a proxy that denies access with 403 or 407.
-            return "upstream" if error.code == 401 else "source"
-    except (OSError, ValueError):
+        reply = httpx.head(probe, timeout=deadline, verify=client_context(), follow_redirects=True)
+    except (httpx.HTTPError, httpx.InvalidURL, ValueError):
         return "source"
+    # A registry responds with 401 without a token; a proxy that denies access with 403 or 407.
+    return "upstream" if reply.is_success or reply.status_code == 401 else "source"
 
 
 def ensure_built(

@@ -7,23 +7,15 @@ follows Docker's package for Debian.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.mirror.deb import Deb, DebFile
+from mlops_infra.mirror.versions import Versions
 
-__all__ = ["PackageVersions", "containerd_package", "kubernetes_packages"]
+__all__ = ["containerd_package", "kubernetes_packages"]
 
-
-@dataclass(frozen=True, slots=True)
-class PackageVersions:
-    kubernetes: str
-    containerd: str
-    cri_tools: str = "1.31.1"
-    cni: str = "1.5.1"
-    kubernetes_revision: str = "1.1"
-    containerd_revision: str = "1"
-
+_KUBERNETES_REVISION = "1.1"
+_CONTAINERD_REVISION = "1"
 
 KUBELET_UNIT = """\
 [Unit]
@@ -119,9 +111,9 @@ fi
     }
 
 
-def kubernetes_packages(versions: PackageVersions, kubernetes: Path, crictl: Path, cni: Path) -> tuple[Deb, ...]:
+def kubernetes_packages(versions: Versions, kubernetes: Path, crictl: Path, cni: Path) -> tuple[Deb, ...]:
     """The packages of pkgs.k8s.io for one release. The arguments are directories with the binaries."""
-    version = f"{versions.kubernetes}-{versions.kubernetes_revision}"
+    version = f"{versions.kubernetes}-{_KUBERNETES_REVISION}"
     units = "/usr/lib/systemd/system"
     kubelet_files = (
         DebFile("/usr/bin/kubelet", kubernetes / "kubelet", 0o755),
@@ -149,23 +141,23 @@ def kubernetes_packages(versions: PackageVersions, kubernetes: Path, crictl: Pat
             (DebFile("/usr/bin/kubectl", kubernetes / "kubectl", 0o755),), section="admin",
         ),
         Deb(
-            "cri-tools", f"{versions.cri_tools}-{versions.kubernetes_revision}",
+            "cri-tools", f"{versions.cri_tools}-{_KUBERNETES_REVISION}",
             "Command-line utility for container runtimes",
             (DebFile("/usr/bin/crictl", crictl / "crictl", 0o755),), section="admin",
         ),
         Deb(
-            "kubernetes-cni", f"{versions.cni}-{versions.kubernetes_revision}",
+            "kubernetes-cni", f"{versions.cni}-{_KUBERNETES_REVISION}",
             "Binaries required to provision networking",
             tuple(_binaries(cni, "/opt/cni/bin")),
         ),
     )  # fmt: skip
 
 
-def containerd_package(versions: PackageVersions, containerd: Path, runc: Path) -> Deb:
+def containerd_package(versions: Versions, containerd: Path, runc: Path) -> Deb:
     """Docker's package containerd.io. It contains runc, here the one of the distribution."""
     return Deb(
         "containerd.io",
-        f"{versions.containerd}-{versions.containerd_revision}",
+        f"{versions.containerd}-{_CONTAINERD_REVISION}",
         "An open and reliable container runtime",
         (
             *_binaries(containerd, "/usr/bin"),

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.golang import Toolchain, copy_module
 from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.progress import Say
 
@@ -31,13 +31,8 @@ def build_monitoring(name: str, version: str, cache: Cache, toolchain: Toolchain
 
     def make(into: Path) -> None:
         say(f"building {name} {version}")
-        probe, work = into / ".probe", into / ".work"
-        probe.mkdir()
-        module = toolchain.module(f"github.com/prometheus/{name}", _module_version(name, version), probe)
-        # Files in Go's cache are read-only.
-        shutil.copytree(module, work, copy_function=shutil.copyfile)
-        for folder in (work, *(path for path in work.rglob("*") if path.is_dir())):
-            folder.chmod(0o755)
+        work = into / ".work"
+        copy_module(toolchain, f"github.com/prometheus/{name}", _module_version(name, version), work)
         if page := _EMBEDDED.get(name):
             (work / page).parent.mkdir(parents=True, exist_ok=True)
             (work / page).write_text("The lab has no web pages of this program.\n")
@@ -47,7 +42,6 @@ def build_monitoring(name: str, version: str, cache: Cache, toolchain: Toolchain
             *COMMANDS[name], cwd=work, what=f"build {name}",
         )  # fmt: skip
         shutil.rmtree(work)
-        shutil.rmtree(probe)
 
     return cache.product(name, recipe, make)
 

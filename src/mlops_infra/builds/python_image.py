@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import shutil
-import sys
 from pathlib import Path
 
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.debian import python_packages
 from mlops_infra.mirror.oci import Image, files_below, layer_of_files
-from mlops_infra.mirror.programs import run
+from mlops_infra.mirror.programs import install_wheels, run
 from mlops_infra.mirror.progress import MirrorError, Say
 
 __all__ = ["python_image", "with_packages"]
@@ -39,16 +38,7 @@ def with_packages(reference: str, packages: tuple[str, ...], cache: Cache, say: 
     def make(into: Path) -> None:
         say(f"downloading {', '.join(packages)}")
         target, version = into / "packages", library.name.removeprefix("python")
-        options: list[str | Path] = [
-            "--quiet",
-            "--no-compile",
-            "--only-binary=:all:",
-            "--python-version",
-            version,
-            "--target",
-            target,
-        ]
-        run([sys.executable, "-m", "pip", "install", *options, *packages], what=f"install {packages[0]}")
+        install_wheels(packages, target, "--python-version", version, what=f"install {packages[0]}")
         for command in (target / "bin").iterdir():
             command.write_bytes(b"#!/usr/bin/python3\n" + command.read_bytes().partition(b"\n")[2])
         (target / "bin").rename(into / "bin")

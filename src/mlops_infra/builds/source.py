@@ -12,7 +12,7 @@ from mlops_infra.builds.addon_images import AddonImages
 from mlops_infra.builds.conda import helm_from_conda, kubernetes_from_conda
 from mlops_infra.builds.golang import GoProgram, Toolchain, build, find_go, libraries_of
 from mlops_infra.builds.images import ImageMaker
-from mlops_infra.builds.packages import PackageVersions, containerd_package, kubernetes_packages
+from mlops_infra.builds.packages import containerd_package, kubernetes_packages
 from mlops_infra.builds.recipes import recipes
 from mlops_infra.builds.traefik import TRAEFIK_GO, build_traefik, traefik_recipe
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
@@ -80,9 +80,7 @@ class _Source:
             self._put_file(HELM_FROM_CONDA, helm_from_conda(self.cache))
 
     def _write_file(self, item: Artifact, module: str, number: str, path: str) -> None:
-        scratch = self.cache.root / ".modules"
-        scratch.mkdir(parents=True, exist_ok=True)
-        self._put_file(item, self.toolchain.module(module, number, scratch) / path)
+        self._put_file(item, self.toolchain.module(module, number, self.cache.root / ".modules") / path)
 
     def _put_file(self, item: Artifact, found: Path) -> None:
         if sha256_file(found) != item.sha256:
@@ -146,7 +144,7 @@ class _Source:
         return tuple(wanted.values())
 
     def fill_repository(self, codename: str, debian: Path, built: Mapping[str, Path]) -> None:
-        ours = [path for deb in self._debs(codename, built) if (path := self._deb(deb))]
+        ours = [self._deb(deb) for deb in self._debs(codename, built)]
         repository = self.layout.repository(codename)
         repository.fill([*sorted(debian.glob("*.deb")), *ours], keep=PLATFORM_PACKAGES)
         self.layout.publish(repository)
@@ -154,13 +152,12 @@ class _Source:
 
     def _debs(self, codename: str, built: Mapping[str, Path]) -> tuple[Deb, ...]:
         versions = self.plan.versions
-        numbers = PackageVersions(versions.kubernetes, versions.containerd, versions.cri_tools, versions.cni)
         debs: list[Deb] = []
         if {"kubernetes", "cni"} <= built.keys():
-            debs += kubernetes_packages(numbers, built["kubernetes"], built["crictl"], built["cni"])
+            debs += kubernetes_packages(versions, built["kubernetes"], built["crictl"], built["cni"])
         if "containerd" in built:
             runc = ingredients(codename, self.cache, self.say) / "runc"
-            debs.append(containerd_package(numbers, built["containerd"], runc))
+            debs.append(containerd_package(versions, built["containerd"], runc))
         busybox = ingredients(BASE_CODENAME, self.cache, self.say) / "busybox"
         maker = AddonImages(versions, built, busybox, self.cache, self.say, self.toolchain)
         debs += (deb for recipe, _ in recipes(self.plan) for deb in recipe.packages(maker))
@@ -185,7 +182,7 @@ class _Source:
         }
         if not self.cache.has(f"deb-{deb.name}", recipe):
             self.say(f"package {deb.name} {deb.version}")
-        home = self.cache.product(f"deb-{deb.name}", recipe, lambda into: _write(deb, into))
+        home = self.cache.product(f"deb-{deb.name}", recipe, deb.write)
         return home / deb.filename
 
     def fill_registry(self, built: Mapping[str, Path]) -> None:
@@ -193,7 +190,3 @@ class _Source:
         maker = ImageMaker(self.plan, built, shells, self.cache, self.say)
         for image in maker.all(self.toolchain):
             self.layout.registry.put(image)
-
-
-def _write(deb: Deb, into: Path) -> None:
-    deb.write(into)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from importlib.resources import files
 from pathlib import Path
 
-from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.golang import Toolchain, copy_module
 from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.progress import MirrorError, Say
 
@@ -48,8 +48,6 @@ def build_traefik(
     modules.
     """
     sources, recipe = _sources(), traefik_recipe(version, toolchain)
-    if cache.has("traefik", recipe):
-        return cache.path("traefik", recipe)
 
     def make(into: Path) -> None:
         work = into / ".work"
@@ -76,7 +74,6 @@ _STAND_INS = ("traefik-dns.go", "traefik-ext.go")
 
 def _stand_in(version: str, sources: dict[str, str], toolchain: Toolchain, work: Path) -> None:
     probe = work / "probe"
-    probe.mkdir()
     wanted = (toolchain.module(MODULE, f"v{version}", probe) / "go.mod").read_text()
     number = re.search(rf"{re.escape(_LEGO)} (v\S+)", wanted)
     if number is None:
@@ -85,11 +82,7 @@ def _stand_in(version: str, sources: dict[str, str], toolchain: Toolchain, work:
             cause=f"its go.mod does not name {_LEGO}",
         )
     lego = work / "lego"
-    left_out = shutil.ignore_patterns("providers", "cmd", "e2e", "main.go", "*_test.go")
-    # Files in Go's cache are read-only.
-    shutil.copytree(toolchain.module(_LEGO, number[1], probe), lego, ignore=left_out, copy_function=shutil.copyfile)
-    for folder in (lego, *(path for path in lego.rglob("*") if path.is_dir())):
-        folder.chmod(0o755)
+    copy_module(toolchain, _LEGO, number[1], lego, "providers", "cmd", "e2e", "main.go", "*_test.go")
     shutil.rmtree(probe)
     (lego / "providers" / "dns").mkdir(parents=True)
     (lego / "providers" / "dns" / "stand_in.go").write_text(sources["traefik-dns.go"])

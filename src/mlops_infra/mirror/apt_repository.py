@@ -22,6 +22,8 @@ from mlops_infra.mirror.progress import BUILD_AGAIN, MirrorError
 
 __all__ = ["FlatRepository", "SigningKey", "packages_index"]
 
+_NO_PASSPHRASE = ("--pinentry-mode", "loopback", "--passphrase", "")
+
 
 @dataclass(frozen=True, slots=True)
 class SigningKey:
@@ -60,7 +62,7 @@ class SigningKey:
         self.home.chmod(0o700)
         if not (fingerprint := self._fingerprint()):
             self._gpg(
-                "--pinentry-mode", "loopback", "--passphrase", "", "--quick-generate-key",
+                *_NO_PASSPHRASE, "--quick-generate-key",
                 "mlops-infra mirror <root@localhost>", "ed25519", "sign", "never",
                 what="generate the signing key of the mirror",
             )  # fmt: skip
@@ -76,30 +78,18 @@ class SigningKey:
         return self._gpg("--armor", "--export", what="export the key of the mirror")
 
     def clearsign(self, text: bytes) -> bytes:
-        return self._gpg(
-            "--pinentry-mode", "loopback", "--passphrase", "", "--clearsign", stdin=text, what="sign a Release file"
-        )
+        return self._gpg(*_NO_PASSPHRASE, "--clearsign", stdin=text, what="sign a Release file")
 
     def detach(self, text: bytes) -> bytes:
-        return self._gpg(
-            "--pinentry-mode",
-            "loopback",
-            "--passphrase",
-            "",
-            "--armor",
-            "--detach-sign",
-            stdin=text,
-            what="sign a Release file",
-        )
+        return self._gpg(*_NO_PASSPHRASE, "--armor", "--detach-sign", stdin=text, what="sign a Release file")
 
 
-def packages_index(directory: Path, digests: dict[str, str] | None = None) -> str:
-    """The Packages file of a flat repository. `digests`: known sha256 sums by file name, which saves hashing."""
+def packages_index(directory: Path) -> str:
+    """The Packages file of a flat repository."""
     paragraphs = []
     for deb in sorted(directory.glob("*.deb")):
-        digest = (digests or {}).get(deb.name) or sha256_file(deb)
         control = read_control(deb).strip()
-        extra = f"Filename: ./{deb.name}\nSize: {deb.stat().st_size}\nSHA256: {digest}"
+        extra = f"Filename: ./{deb.name}\nSize: {deb.stat().st_size}\nSHA256: {sha256_file(deb)}"
         head, marker, description = control.partition("\nDescription:")
         paragraphs.append(f"{head}\n{extra}{marker}{description}\n")
     return "\n".join(paragraphs)

@@ -33,7 +33,7 @@ class Cache:
 
     root: Path
 
-    def product(self, name: str, recipe: Recipe, make: Callable[[Path], None]) -> Path:
+    def product(self, name: str, recipe: Recipe, make: Callable[[Path], object]) -> Path:
         """The directory with the result for this recipe. If it is not in the cache, `make` builds it.
 
         `make` gets an empty directory. The result is stored only if `make` succeeds, so that an interrupted build is

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import io
+import shutil
 import tarfile
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
@@ -137,8 +138,7 @@ def _parents(paths: list[str]) -> list[str]:
 
 def _ar_member(out: IO[bytes], name: str, content: IO[bytes], size: int) -> None:
     out.write(f"{name:<16}{0:<12}{0:<6}{0:<6}{'100644':<8}{size:<10}`\n".encode())
-    while block := content.read(1 << 20):
-        out.write(block)
+    shutil.copyfileobj(content, out)
     if size % 2:
         out.write(b"\n")
 

@@ -113,6 +113,4 @@ class MirrorLayout:
         return noted if isinstance(noted, dict) else {}
 
     def write_note(self, note: dict[str, Any]) -> None:
-        staged = self.root / ".mirror.json.new"
-        staged.write_text(json.dumps(note, indent=1, sort_keys=True) + "\n")
-        staged.replace(self.root / "mirror.json")
+        write_atomically(self.root / "mirror.json", (json.dumps(note, indent=1, sort_keys=True) + "\n").encode())

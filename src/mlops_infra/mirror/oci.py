@@ -30,6 +30,7 @@ __all__ = [
     "LayerFile",
     "Reference",
     "RegistryStore",
+    "blob_digest",
     "files_below",
     "layer_of_files",
     "layer_of_tar",
@@ -111,7 +112,7 @@ class Image:
         document = {
             "schemaVersion": 2,
             "mediaType": MANIFEST_TYPE,
-            "config": {"mediaType": CONFIG_TYPE, "digest": _digest(config), "size": len(config)},
+            "config": {"mediaType": CONFIG_TYPE, "digest": blob_digest(config), "size": len(config)},
             "layers": [{"mediaType": LAYER_TYPE, "digest": one.digest, "size": one.size} for one in self.layers],
         }
         return json.dumps(document, sort_keys=True).encode()
@@ -138,12 +139,12 @@ def split_reference(text: str) -> Reference:
     return Reference(registry, name, tag)
 
 
-def _digest(content: bytes) -> str:
+def blob_digest(content: bytes) -> str:
     return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
 def _content_digest(source: Path | bytes) -> str:
-    return _digest(source) if isinstance(source, bytes) else sha256_file(source)
+    return blob_digest(source) if isinstance(source, bytes) else sha256_file(source)
 
 
 def files_below(root: Path, at: str = "") -> Iterable[LayerFile]:
@@ -312,7 +313,7 @@ class RegistryStore:
         return self._base / "blobs" / algorithm / value[:2] / value / "data"
 
     def _store(self, content: bytes) -> str:
-        digest = _digest(content)
+        digest = blob_digest(content)
         target = self._blob(digest)
         if not target.exists():
             target.parent.mkdir(parents=True, exist_ok=True)

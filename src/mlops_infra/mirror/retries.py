@@ -65,7 +65,7 @@ def status_error(url: str, status: int, reason: str, retry_after: str, remedy: s
 def connection_error(url: str, error: BaseException) -> MirrorError:
     """The error for a connection that could not be made, or that broke."""
     brief = f"could not fetch {url}"
-    details = str(getattr(error, "reason", None) or error) or type(error).__name__
+    details = str(error) or type(error).__name__
     if is_certificate_refused(error):
         return MirrorError(
             brief,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -10,7 +9,7 @@ from typing import Any
 
 from mlops_infra.common.registry import ACCEPT, origin_of, token_of, token_url
 from mlops_infra.mirror.homes import Homes, HttpAnswer, UnauthorizedError
-from mlops_infra.mirror.oci import Reference, RegistryStore, split_reference
+from mlops_infra.mirror.oci import Reference, RegistryStore, blob_digest, split_reference
 from mlops_infra.mirror.progress import MirrorError
 
 __all__ = ["RegistryClient"]
@@ -36,7 +35,7 @@ class RegistryClient:
         if "manifests" in document:
             chosen = _amd64(document, reference)
             image = self._manifest(where, chosen)
-            if _digest(image) != chosen:
+            if blob_digest(image) != chosen:
                 raise MirrorError(f"the manifest of {reference} does not have the digest in its index")
             document = json.loads(image)
             self._layers(where, document, store)
@@ -66,7 +65,7 @@ class RegistryClient:
                 f"{where.registry} has no {where.name}:{where.tag}", details=f"it answered {answer.status}"
             )
         promised = answer.headers.get("docker-content-digest", "")
-        if promised and promised != _digest(answer.body):
+        if promised and promised != blob_digest(answer.body):
             raise MirrorError(
                 f"the manifest of {where.name}:{where.tag} does not have the digest that {where.registry} reports"
             )
@@ -89,10 +88,6 @@ class RegistryClient:
         if not (service := token_url(challenge, where.name)):
             raise MirrorError(f"{where.registry} requires credentials", details=challenge)
         return token_of(self.homes.document(service))
-
-
-def _digest(content: bytes) -> str:
-    return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
 def _amd64(index: dict[str, Any], reference: str) -> str:

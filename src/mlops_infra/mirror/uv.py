@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 from mlops_infra.mirror.cache import Cache
-from mlops_infra.mirror.programs import run
+from mlops_infra.mirror.programs import install_wheels
 from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["uv_program"]
@@ -17,7 +16,6 @@ def uv_program(cache: Cache) -> Path:
     version = addon_images("workbench", None)["uv"].partition(":")[2].partition("-")[0]
 
     def make(into: Path) -> None:
-        options = ("--quiet", "--no-compile", "--only-binary=:all:")
-        run([sys.executable, "-m", "pip", "install", *options, "--target", into, f"uv=={version}"], what="download uv")
+        install_wheels([f"uv=={version}"], into, what="download uv")
 
     return cache.product("uv", {"kind": "pip", "uv": version}, make) / "bin" / "uv"

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.builds.packages import PackageVersions, containerd_package, kubernetes_packages
+from mlops_infra.builds.packages import containerd_package, kubernetes_packages
 from mlops_infra.mirror.deb import Deb, DebFile, read_control
+from mlops_infra.mirror.versions import Versions
 
 pytestmark = pytest.mark.tools
 
@@ -32,7 +33,7 @@ def binaries(tmp_path: Path) -> Path:
 
 
 def packages(binaries: Path) -> dict[str, Deb]:
-    numbers = PackageVersions("1.31.4", "1.7.27")
+    numbers = Versions(kubernetes="1.31.4", containerd="1.7.27")
     made = (
         *kubernetes_packages(numbers, binaries, binaries, binaries),
         containerd_package(numbers, binaries, binaries / "runc"),
