@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -102,19 +101,15 @@ class Hierarchies:
         """
         with contextlib.suppress(OSError, LabError):  # it may exit meanwhile
             self.freeze(name, frozen=False)  # cgroup v1: SIGKILL has no effect on a frozen process
-        deadline = time.monotonic() + _DEATH
-        while time.monotonic() < deadline:
+        for _ in attempts(_DEATH, _PAUSE):
             self._thaw_containers(name)
             pids = self.processes(name)
             for pid in pids:
-                try:
+                with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-                except ProcessLookupError:
-                    continue
             left = self._remove(name)
             if not pids and not left:
                 return Tally()
-            time.sleep(_PAUSE)
         return Tally(self.processes(name), self._remove(name))
 
     def _thaw_containers(self, name: str) -> None:
@@ -131,10 +126,8 @@ class Hierarchies:
             if not directory.is_dir():
                 continue
             for path, _, _ in os.walk(directory, topdown=False):
-                try:
+                with contextlib.suppress(OSError):
                     Path(path).rmdir()
-                except OSError:
-                    continue
             if directory.is_dir():
                 left.append(directory)
         return tuple(left)
@@ -200,10 +193,8 @@ def _hand_down(*directories: Path) -> None:
     """Enables the controllers. In cgroup v2 every parent directory must enable them in `cgroup.subtree_control`."""
     for directory in directories:
         for controller in (directory / "cgroup.controllers").read_text().split():
-            try:
+            with contextlib.suppress(OSError):  # not available to the lab
                 (directory / "cgroup.subtree_control").write_text(f"+{controller}")
-            except OSError:  # not available to the lab
-                continue
 
 
 def _hold_unit(base: Path) -> None:

@@ -6,13 +6,11 @@ import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from mlops_infra.lab.paths import NETWORK_NAMESPACE
+from mlops_infra.lab.paths import INSIDE
 from mlops_infra.lab.twin import TwinHost
 from mlops_infra.model.site import Site
 
 __all__ = ["curl_command", "local_command", "ssh_command"]
-
-_INSIDE = ("ip", "netns", "exec", NETWORK_NAMESPACE)
 
 
 def ssh_command(one: TwinHost, config: Path, command: Sequence[str] = (), *, as_root: bool = False) -> list[str]:
@@ -32,7 +30,7 @@ def ssh_command(one: TwinHost, config: Path, command: Sequence[str] = (), *, as_
         "KexAlgorithms": "curve25519-sha256",
         "LogLevel": "ERROR",
     }
-    words = [*_INSIDE, "ssh", "-F", "none", "-p", str(one.ssh_port)]
+    words = [*INSIDE, "ssh", "-F", "none", "-p", str(one.ssh_port)]
     for name, value in options.items():
         words += ["-o", f'{name}="{value}"' if " " in value else f"{name}={value}"]
     user = "root" if as_root else one.ssh_user
@@ -51,10 +49,10 @@ def local_command(command: Sequence[str], addresses: Mapping[str, str]) -> list[
     script = (
         'f=$(mktemp) && printf %s "$0" >"$f" && chmod 644 "$f" && mount --bind "$f" /etc/hosts && rm "$f" && exec "$@"'
     )
-    return [*_INSIDE, "env", "no_proxy=*", "NO_PROXY=*", "sh", "-c", script, hosts, *command]
+    return [*INSIDE, "env", "no_proxy=*", "NO_PROXY=*", "sh", "-c", script, hosts, *command]
 
 
 def curl_command(arguments: Sequence[str], endpoint: str, address: str) -> list[str]:
     """The command line of `curl`; it resolves the name of the endpoint to its address, like the nodes."""
     known = ["--connect-to", f"{endpoint}::{address}:"] if endpoint and endpoint != address else []
-    return [*_INSIDE, "curl", "--noproxy", "*", *known, *arguments]
+    return [*INSIDE, "curl", "--noproxy", "*", *known, *arguments]

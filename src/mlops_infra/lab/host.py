@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import time
 import uuid
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
@@ -267,18 +267,14 @@ def system_state(pid: int) -> str:
 
 def status(host: TwinHost, hierarchies: Hierarchies) -> HostStatus:
     pid = leader(host.name, hierarchies)
-    common = {
-        "name": host.name,
-        "address": host.address,
-        "codename": host.codename,
-        "cable": network.cable_is_up(host),
-        "disk_full": disk.is_full(host.name),
-    }
+    power = Power.CUT if _cut_mark(host.name).exists() else Power.OFF
+    cable = network.cable_is_up(host)
+    off = HostStatus(host.name, host.address, host.codename, power, cable=cable, disk_full=disk.is_full(host.name))
     if pid is None:
-        return HostStatus(**common, power=Power.CUT if _cut_mark(host.name).exists() else Power.OFF)  # type: ignore[arg-type]
+        return off
     frozen = hierarchies.is_frozen(host.name)
-    return HostStatus(
-        **common,  # type: ignore[arg-type]
+    return replace(
+        off,
         power=Power.FROZEN if frozen else Power.RUNNING,
         system="" if frozen else system_state(pid),
         memory=hierarchies.memory(host.name),

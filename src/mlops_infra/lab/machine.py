@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.common.files import write_atomically
-from mlops_infra.lab.paths import NETWORK_NAMESPACE
+from mlops_infra.lab.paths import INSIDE
 from mlops_infra.lab.shell import succeeds
 
 __all__ = ["SHARED_LIMITS", "Kernel", "answers"]
@@ -77,15 +77,4 @@ class Kernel:
 
 def answers(address: str, port: int) -> bool:
     """Whether the port accepts TCP connections from the lab's network."""
-    look = [
-        "ip",
-        "netns",
-        "exec",
-        NETWORK_NAMESPACE,
-        "timeout",
-        "2",
-        "bash",
-        "-c",
-        f"exec 3<>/dev/tcp/{address}/{port}",
-    ]
-    return succeeds(look, timeout=10)
+    return succeeds([*INSIDE, "timeout", "2", "bash", "-c", f"exec 3<>/dev/tcp/{address}/{port}"], timeout=10)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from mlops_infra.lab.paths import BRIDGE, NAMESPACE_PREFIX, NETWORK_NAMESPACE
+from mlops_infra.lab.paths import BRIDGE, INSIDE, NAMESPACE_PREFIX, NETWORK_NAMESPACE
 from mlops_infra.lab.shell import run, succeeds
 from mlops_infra.lab.twin import Twin, TwinHost
 
@@ -39,7 +39,7 @@ def ensure_bridge(twin: Twin) -> None:
         run([*net, "addr", "replace", address, "dev", BRIDGE])
     run([*net, "link", "set", BRIDGE, "up"])
     if len(twin.bridge) > 1:
-        run(["ip", "netns", "exec", NETWORK_NAMESPACE, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"])
+        run([*INSIDE, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"])
 
 
 def connect(host: TwinHost) -> None:

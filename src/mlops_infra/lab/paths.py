@@ -13,6 +13,7 @@ __all__ = [
     "BRIDGE",
     "CGROUP",
     "HOSTS",
+    "INSIDE",
     "LOCK",
     "MIRROR_CGROUP",
     "NAMESPACE_PREFIX",
@@ -31,6 +32,8 @@ _INSTANCE = re.sub("[^a-z0-9]", "", os.environ.get("MLOPS_INFRA_LAB_INSTANCE", "
 
 NETWORK_NAMESPACE = f"lab{_INSTANCE}-net"
 """The namespace of the bridge and the mirror; commands with `--lab` join it."""
+INSIDE = ("ip", "netns", "exec", NETWORK_NAMESPACE)
+"""The start of a command that runs in that namespace."""
 NAMESPACE_PREFIX = f"lab{_INSTANCE}-"
 BRIDGE = "br0"
 CGROUP = f"mlops-infra-lab{_INSTANCE}"

@@ -11,19 +11,11 @@ from mlops_infra.lab.errors import LabError
 __all__ = ["run", "succeeds"]
 
 
-def run(
-    arguments: Sequence[str | Path],
-    *,
-    stdin: str | None = None,
-    timeout: float = 300,
-    environment: Mapping[str, str] | None = None,
-) -> str:
+def run(arguments: Sequence[str | Path], *, timeout: float = 300, environment: Mapping[str, str] | None = None) -> str:
     """Runs a program and returns its output. Raises LabError with its error message if it fails or takes too long."""
     words = [str(word) for word in arguments]
     try:
-        done = subprocess.run(
-            words, input=stdin, capture_output=True, text=True, timeout=timeout, check=False, env=environment
-        )
+        done = subprocess.run(words, capture_output=True, text=True, timeout=timeout, check=False, env=environment)
     except FileNotFoundError as error:
         raise LabError(f"{words[0]} is not installed", remedy="mlops-infra lab up --install") from error
     except subprocess.TimeoutExpired as error:

@@ -28,14 +28,7 @@ class LabStatus:
 
     def as_data(self) -> dict[str, Any]:
         """The output of `lab status --json` (docs/reference/lab.md)."""
-        hosts = [asdict(one) for one in self.hosts]
-        return {
-            "name": self.name,
-            "config": str(self.config),
-            "bridge": self.bridge,
-            "mirror": self.mirror,
-            "hosts": hosts,
-        }
+        return {**asdict(self), "config": str(self.config), "hosts": [asdict(one) for one in self.hosts]}
 
 
 def need_free_machine() -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mlops_infra.app.backup.copies import CopyResult
-from mlops_infra.app.backup.prune import Pruned, Pruning, Retention
+from mlops_infra.app.backup.prune import Pruned, Retention
 from mlops_infra.app.backup.store import Stored
 from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
@@ -63,9 +63,9 @@ def copies_shape(found: Mapping[str, tuple[Stored, ...] | InfraError]) -> dict[s
     }
 
 
-def pruning_text(good: Stored, planned: Sequence[Pruning], style: Style) -> str:
-    lines = [f"verified   {good.path.name}: it stays everywhere"]
-    for one in planned:
+def retention_text(planned: Retention, style: Style) -> str:
+    lines = [f"verified   {planned.good.path.name}: it stays everywhere"]
+    for one in planned.places:
         if one.problem is not None:
             lines.append(_failure(one.place, one.problem, style))
             continue
@@ -75,9 +75,9 @@ def pruning_text(good: Stored, planned: Sequence[Pruning], style: Style) -> str:
     return "\n".join(lines)
 
 
-def pruning_shape(good: Stored, done: Sequence[Pruning]) -> dict[str, Any]:
+def pruned_shape(done: Pruned) -> dict[str, Any]:
     return {
-        "good": good.path.name,
+        "good": done.planned.good.path.name,
         "places": [
             {
                 "place": one.place,
@@ -86,13 +86,9 @@ def pruning_shape(good: Stored, done: Sequence[Pruning]) -> dict[str, Any]:
                 **({"notes": list(one.notes)} if one.notes else {}),
                 **(error_shape(one.problem) if one.problem else {}),
             }
-            for one in done
+            for one in done.places
         ],
     }
-
-
-def retention_text(planned: Retention, style: Style) -> str:
-    return pruning_text(planned.good, planned.places, style)
 
 
 def pruned_text(done: Pruned, style: Style) -> str:
@@ -102,7 +98,3 @@ def pruned_text(done: Pruned, style: Style) -> str:
     known = [one.problem for one in done.planned.places]
     failed = [(one.place, one.problem) for one in done.places if one.problem and one.problem not in known]
     return "\n".join(_failure(place, problem, style) for place, problem in failed)
-
-
-def pruned_shape(done: Pruned) -> dict[str, Any]:
-    return pruning_shape(done.planned.good, done.places)

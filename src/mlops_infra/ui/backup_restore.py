@@ -15,7 +15,6 @@ from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.text import first_lines
 from mlops_infra.doctor.diagnosis import Diagnosis
-from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
 from mlops_infra.terminal.console import Style, joined
 from mlops_infra.terminal.errors import error_shape
@@ -134,10 +133,6 @@ def plan_shape(plan: RestorePlan) -> dict[str, Any]:
     }
 
 
-def upload_text(done: int, size: int) -> str:
-    return f"{size_text(done)} of {size_text(size)}"
-
-
 def restore_text(
     plan: RestorePlan, seconds: Mapping[str, float], total: float, empty: Sequence[str], style: Style
 ) -> str:
@@ -153,22 +148,12 @@ def restore_text(
     return "\n".join([*lines, *(f"{style.warn('empty:')} the volume of {name}: {lost}" for name in empty)])
 
 
-def restore_shape(plan: RestorePlan, run: RunResult, seconds: Mapping[str, float], total: float) -> dict[str, Any]:
-    return {
-        **plan_shape(plan),
-        "run": run.run_id,
-        "exit_code": int(run.exit_code),
-        "seconds": round(total, 1),
-        "steps": dict(seconds),
-    }
-
-
 def restore_views(*, verbose: int) -> dict[type, View]:
     """How the terminal prints the steps of a restore."""
     return {
         **run_views(),
         RestorePlan: as_text(restore_plan_text),
-        Uploaded: as_note(lambda at, _: f"  {upload_text(at.done, at.size)}"),
+        Uploaded: as_note(lambda at, _: f"  {size_text(at.done)} of {size_text(at.size)}"),
         SmokeResult: as_text(smoke_text),
         Diagnosis: as_text(partial(diagnosis_text, all_lines=verbose > 0)),
         Restored: _result,
@@ -249,7 +234,13 @@ def _revoke_command(done: Restored) -> str | None:
 
 
 def restored_shape(done: Restored) -> dict[str, Any]:
-    shape = restore_shape(done.plan, done.run, done.steps, done.seconds)
+    shape = {
+        **plan_shape(done.plan),
+        "run": done.run.run_id,
+        "exit_code": int(done.run.exit_code),
+        "seconds": round(done.seconds, 1),
+        "steps": dict(done.steps),
+    }
     if done.proof is None:
         return shape
     smoke, diagnosis = done.proof.smoke, diagnosis_shape(done.proof.diagnosis)

@@ -23,43 +23,38 @@ def show_warnings(warnings: Iterable[Problem], err: TextIO | None = None) -> Non
         write(err, f"{style.warn('warning:')} {warning.mark}: {warning.message}{hint}\n")
 
 
-def show_valid(site: SiteContext, out: TextIO | None = None, err: TextIO | None = None) -> None:
+def show_valid(site: SiteContext) -> None:
     """Prints the warnings, and a line that summarises the platform."""
-    show_warnings(site.warnings, err)
-    out = out or sys.stdout
-    style = style_for(out)
+    show_warnings(site.warnings)
+    style = style_for(sys.stdout)
     hosts = site.cluster.hosts
     balancers = [count_of(len(hosts.lb), "load balancer")] if hosts.lb else []
     both = sum(map(site.cluster.runs_pods, hosts.masters))
     masters = count_of(len(hosts.masters), "master") + (f" ({both} also for applications)" if both else "")
     parts = [*balancers, masters, count_of(len(hosts.workers), "worker")]
     overlay = f" with {site.loaded.overlay}" if site.loaded.overlay else ""
-    write(out, f"{style.good('valid:')} {site.loaded.path}{overlay}: {site.cluster.name}, {', '.join(parts)}\n")
+    write(sys.stdout, f"{style.good('valid:')} {site.loaded.path}{overlay}: {site.cluster.name}, {', '.join(parts)}\n")
 
 
-def show_written(
-    path: str,
-    warnings: Sequence[Problem],
-    out: TextIO | None = None,
-    err: TextIO | None = None,
-    *,
-    is_adopting: bool = False,
-) -> None:
+def show_written(path: str, warnings: Sequence[Problem], *, is_adopting: bool) -> None:
     """Prints the result of `init` and the next commands. `is_adopting`: the file describes a running cluster."""
-    show_warnings(warnings, err)
-    out = out or sys.stdout
-    style = style_for(out)
+    show_warnings(warnings)
+    style = style_for(sys.stdout)
     option = "" if path == "cluster.yaml" else f" -c {path}"
-    write(out, f"{style.good('written:')} {path}\n")
+    write(sys.stdout, f"{style.good('written:')} {path}\n")
     plan = "plan --adopt" if is_adopting else "plan"
     if warnings and not is_adopting:
-        write(out, "The warnings do not stop a trial. For production, read `mlops-infra docs before-production`.\n")
-    write(out, f"next: check the file, then `mlops-infra{option} hosts trust` and `mlops-infra{option} {plan}`\n")
+        write(
+            sys.stdout, "The warnings do not stop a trial. For production, read `mlops-infra docs before-production`.\n"
+        )
+    write(
+        sys.stdout, f"next: check the file, then `mlops-infra{option} hosts trust` and `mlops-infra{option} {plan}`\n"
+    )
 
 
-def show_text(text: str, out: TextIO | None = None) -> None:
-    write(out or sys.stdout, text)
+def show_text(text: str) -> None:
+    write(sys.stdout, text)
 
 
-def show_json(value: Any, out: TextIO | None = None) -> None:
-    write_json(out or sys.stdout, value)
+def show_json(value: Any) -> None:
+    write_json(sys.stdout, value)

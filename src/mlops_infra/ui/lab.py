@@ -5,13 +5,12 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable
 from typing import TYPE_CHECKING, TextIO
 
 from mlops_infra.common.durations import duration_text
 from mlops_infra.core import Activity, Emit, Event, EventKind
 from mlops_infra.lab.host import HostStatus, Power
-from mlops_infra.terminal.console import Style, style_for, write, write_json
+from mlops_infra.terminal.console import Style, columns, style_for, write, write_json
 from mlops_infra.ui.mirror_progress import MirrorProgress
 
 if TYPE_CHECKING:
@@ -82,22 +81,13 @@ def show_unknown_address(domain: str) -> None:
 def table(status: LabStatus, style: Style) -> str:
     """A table with one line per host."""
     heads = ("HOST", "ADDRESS", "SYSTEM", "STATE", "MEMORY", "UPTIME")
-    rows = [heads, *(_row(host) for host in status.hosts)]
-    widths = [max(len(row[column]) for row in rows) for column in range(len(heads))]
-    lines = []
-    for number, row in enumerate(rows):
-        cells = [cell.ljust(width) for cell, width in zip(row, widths, strict=True)]
-        if number == 0:
-            lines.append(style.dim("  ".join(cells).rstrip()))
-            continue
-        paint: Callable[[str], str] = style.good if row[3] == "running" else style.bad
-        cells[3] = paint(cells[3])
-        lines.append("  ".join(cells).rstrip())
-    return "\n".join(lines) + "\n"
+    heading, *lines = columns([heads, *(_row(host, style) for host in status.hosts)])
+    return "\n".join([style.dim(heading), *lines]) + "\n"
 
 
-def _row(host: HostStatus) -> tuple[str, ...]:
+def _row(host: HostStatus, style: Style) -> tuple[str, ...]:
     memory = "" if host.memory is None else f"{host.memory / (1 << 20):.0f} MiB"
     uptime = "" if host.uptime is None else duration_text(host.uptime)
     release = _RELEASES.get(host.codename, host.codename)
-    return (host.name, host.address, release, _fault(host) or "running", memory, uptime)
+    state = style.bad(_fault(host)) or style.good("running")
+    return (host.name, host.address, release, state, memory, uptime)

@@ -10,7 +10,7 @@ from mlops_infra.core import API, Change, HostProblem, Kind, Plan, PlannedOperat
 from mlops_infra.terminal.console import Style, joined, lines_of, one_line
 from mlops_infra.ui.foreign_work import foreign_work_lines
 
-__all__ = ["hosts_text", "overview_text", "plan_text", "problems_text", "question_text", "summary"]
+__all__ = ["hosts_text", "overview_text", "plan_text", "problem_lines", "problems_text", "question_text", "summary"]
 
 _SIGNS = {Kind.CREATE: "+", Kind.UPDATE: "~", Kind.REPLACE: "±", Kind.REMOVE: "-", Kind.RUN: "»"}
 _DIFF_LINES = 14
@@ -106,9 +106,16 @@ def problems_text(problems: Sequence[HostProblem], style: Style) -> list[str]:
         grouped.setdefault((problem.brief, problem.cause, problem.remedy), []).append(problem.host)
     lines = []
     for (brief, cause, remedy), hosts in grouped.items():
-        lines.append(f"{style.bad('problem:')} {style.strong(hosts_text(hosts))}: {brief}")
-        lines += [f"  {style.dim('why:')} {cause}"] if cause else []
-        lines += [f"  {style.dim('try:')} {remedy}"] if remedy else []
+        lines += problem_lines("problem:", hosts_text(hosts), (brief, "", cause, remedy), style)
+    return lines
+
+
+def problem_lines(kind: str, subject: str, message: Sequence[str], style: Style) -> list[str]:
+    brief, details, cause, remedy = message
+    lines = [f"{style.bad(kind)} {style.strong(subject)}: {brief}"]
+    lines += [f"    {line}" for line in lines_of(details.strip())]
+    lines += [f"  {style.dim('why:')} {cause}"] if cause else []
+    lines += [f"  {style.dim('try:')} {remedy}"] if remedy else []
     return lines
 
 

@@ -9,9 +9,9 @@ from mlops_infra.app.status import Backend, Balancer, Node, Status
 from mlops_infra.common.text import count_of
 from mlops_infra.core import API, Outcome, StepId, StepResult
 from mlops_infra.errors import ExitCode
-from mlops_infra.terminal.console import Style, joined, lines_of, table
+from mlops_infra.terminal.console import Style, joined, table
 from mlops_infra.ui.foreign_work import foreign_work_lines
-from mlops_infra.ui.plan import hosts_text, problems_text
+from mlops_infra.ui.plan import hosts_text, problem_lines, problems_text
 from mlops_infra.ui.progress import NOT_RUN
 
 __all__ = [
@@ -121,9 +121,9 @@ def results_text(results: Sequence[StepResult], style: Style) -> str:
     for key, steps in failed.items():
         # A batch holds several phases of a host: they have the same error.
         phases, hosts = (list(dict.fromkeys(names)) for names in zip(*steps, strict=True))
-        lines += _problem("failed:", f"{', '.join(phases)} on {hosts_text(hosts)}", key, style)
+        lines += problem_lines("failed:", f"{', '.join(phases)} on {hosts_text(hosts)}", key, style)
     for key, hosts in unreachable.items():
-        lines += _problem("unreachable:", hosts_text(list(dict.fromkeys(hosts))), key, style)
+        lines += problem_lines("unreachable:", hosts_text(list(dict.fromkeys(hosts))), key, style)
     for why, steps in not_run.items():
         phases, hosts = (list(dict.fromkeys(names)) for names in zip(*steps, strict=True))
         what = ", ".join(phases) if len(phases) <= _PHASES_SHOWN else f"{phases[0]} and {len(steps) - 1} later steps"
@@ -142,15 +142,6 @@ def unfinished_text(code: ExitCode, command: str = "the same command") -> str:
     if code is ExitCode.INTERRUPTED:
         return f"Interrupted: run {command} again. It continues from here."
     return f"Not finished: fix what is listed above, then run {command} again. It continues from here."
-
-
-def _problem(kind: str, subject: str, message: Sequence[str], style: Style) -> list[str]:
-    brief, details, cause, remedy = message
-    lines = [f"{style.bad(kind)} {style.strong(subject)}: {brief}"]
-    lines += [f"    {line}" for line in lines_of(details.strip())]
-    lines += [f"  {style.dim('why:')} {cause}"] if cause else []
-    lines += [f"  {style.dim('try:')} {remedy}"] if remedy else []
-    return lines
 
 
 def runs_text(runs: Sequence[PastRun], style: Style) -> str:
