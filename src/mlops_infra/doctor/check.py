@@ -9,6 +9,7 @@ from enum import IntEnum
 from shlex import quote
 from typing import TYPE_CHECKING, Any, Literal
 
+from mlops_infra.common import text
 from mlops_infra.core import Probe
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -23,6 +24,7 @@ __all__ = [
     "OK",
     "Check",
     "Finding",
+    "Needs",
     "Ok",
     "Severity",
     "Skipped",
@@ -30,6 +32,7 @@ __all__ = [
     "api_probes",
     "checks_by_id",
     "first_lines",
+    "host_probes",
     "kubectl",
     "list_containers",
     "on_host",
@@ -91,16 +94,21 @@ class Finding:
 
 
 Verdict = Ok | Skipped | Finding | tuple[Finding, ...]
+Needs = Callable[[Cluster, Host], frozenset[Probe[Any]]]
 
 
-def _nothing_for_host(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    del cluster, host
-    return frozenset()
+def host_probes(*probes: Probe[Any]) -> Needs:
+    """`Check.needs` for probes that are the same on every host."""
+    return lambda cluster, host: frozenset(probes)
 
 
-def _nothing_for_api(cluster: Cluster) -> frozenset[Probe[Any]]:
-    del cluster
-    return frozenset()
+def api_probes(*probes: Probe[Any]) -> Callable[[Cluster], frozenset[Probe[Any]]]:
+    """`Check.api` for probes that do not depend on cluster.yaml."""
+    return lambda cluster: frozenset(probes)
+
+
+_nothing_for_host = host_probes()
+_nothing_for_api = api_probes()
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +130,7 @@ class Check:
     explanation: str
     scope: Literal["host", "cluster"] = "host"
     roles: frozenset[str] = ALL_ROLES
-    needs: Callable[[Cluster, Host], frozenset[Probe[Any]]] = _nothing_for_host
+    needs: Needs = _nothing_for_host
     api: Callable[[Cluster], frozenset[Probe[Any]]] = _nothing_for_api
     plan: bool = False
     outside: bool = False
@@ -152,15 +160,9 @@ class Check:
         return any(re.search(pattern, resource) for pattern in self.claims)
 
 
-def api_probes(*probes: Probe[Any]) -> Callable[[Cluster], frozenset[Probe[Any]]]:
-    """`Check.api` for probes that do not depend on cluster.yaml."""
-    return lambda cluster: frozenset(probes)
-
-
 def first_lines(lines: Sequence[str], number: int) -> str:
     """The first lines, and how many more there are."""
-    more = [f"and {len(lines) - number} more"] if len(lines) > number else []
-    return "\n".join([*lines[:number], *more])
+    return "\n".join(text.first_lines(lines, number))
 
 
 def on_host(host: str, script: str) -> str:

@@ -174,11 +174,7 @@ def _folded(table: Mapping[str, Check], found: list[Diagnosed], cluster: Cluster
             root = cause
         if root != number:
             follows[root].append(one)
-    return [
-        Diagnosed(one.check, one.severity, one.host, one.finding, tuple(follows[number]))
-        for number, one in enumerate(found)
-        if causes[number] is None
-    ]
+    return [replace(one, follows=tuple(follows[number])) for number, one in enumerate(found) if causes[number] is None]
 
 
 def _cause(table: Mapping[str, Check], one: Diagnosed, found: list[Diagnosed], cluster: Cluster) -> int | None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator
-from shlex import quote
+from collections.abc import Iterator
+from shlex import join
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.capabilities import Reports
 from mlops_infra.phases.addon.registry import having
-from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
+from mlops_infra.phases.preflight.ports import PROXY_HEALTH_PORT, is_ipv4, node_connections
 
 __all__ = ["PROGRAM", "dns_address", "from_masters", "from_nodes"]
 
@@ -83,7 +83,7 @@ for (@ARGV) {
       my $direct = @w && unpack("B$w[1]", pack "L", hex $net) eq unpack("B$w[1]", inet_aton $w[0]);
       next if ($card ne "flannel.1" and !$direct) or $by eq "00000000";
       push @peers, inet_ntoa(pack "L", hex $net);
-      start(kind => "vxlan", to => $peers[-1], port => 10256) if $tried++ < 48;
+      start(kind => "vxlan", to => $peers[-1], port => @PROXY_HEALTH_PORT@) if $tried++ < 48;
     }
     print "peers\t@peers\n" if -e "/sys/class/net/flannel.1";
   }
@@ -110,22 +110,18 @@ while (%jobs) {
   }
 }
 print "ways\t$ways\n" if $ways;
-"""
+""".replace("@PROXY_HEALTH_PORT@", str(PROXY_HEALTH_PORT))
 """For `perl -e`, with the modules of Debian's and Ubuntu's perl-base. It must not contain an apostrophe."""
-
-
-def _words(words: Iterable[str]) -> str:
-    return " ".join(quote(word) for word in words)
 
 
 def from_nodes(cluster: Cluster) -> str:
     """The program's arguments for every node."""
-    return _words(_nodes(cluster))
+    return join(_nodes(cluster))
 
 
 def from_masters(cluster: Cluster) -> str:
     """The program's additional arguments for masters."""
-    return _words(_masters(cluster))
+    return join(_masters(cluster))
 
 
 def _nodes(cluster: Cluster) -> Iterator[str]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from mlops_infra.core import ApiList, ApiObject, Command, Facts, Probe, ReadText, Stat, Swaps, System, Unit
+from mlops_infra.core import ApiList, ApiObject, Command, Facts, Probe, Stat, Swaps, System, Unit
 from mlops_infra.doctor import scripts
 from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
@@ -42,7 +42,6 @@ __all__ = [
     "KUBE_PROXY",
     "LEASES",
     "MACHINE",
-    "MANIFEST",
     "NAMESPACES",
     "NODES",
     "NO_EXTERNAL_IPS",
@@ -75,8 +74,6 @@ HAPROXY = Unit("haproxy.service")
 KEEPALIVED = Unit("keepalived.service")
 KUBELET_CONF = Stat("/etc/kubernetes/kubelet.conf")
 HAPROXY_CONFIG = Stat("/etc/haproxy/haproxy.cfg")
-MANIFEST = ReadText("/var/lib/mlops-infra/manifest.json")
-"""Exists on every host that `up` has changed."""
 
 MACHINE = Command("doctor-machine", scripts.machine(), timeout=15)
 CERTIFICATES = Command("doctor-certificates", scripts.certificates(), timeout=15)

@@ -8,8 +8,9 @@ from mlops_infra.common.durations import age_text
 from mlops_infra.core import Command
 from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
+from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.evidence.objects import volume_nodes
-from mlops_infra.doctor.probes import OBJECTS, control_plane, control_plane_of_masters, output_of
+from mlops_infra.doctor.probes import OBJECTS, control_plane_of_masters
 from mlops_infra.doctor.view import KnownBackup, View
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT
@@ -25,7 +26,7 @@ _SAME = timedelta(minutes=30)
 
 def _numbers_of(view: View, host: str) -> dict[str, int]:
     """The metrics that a master's backup timer wrote, by name."""
-    lines = (output_of(view.facts(host), control_plane(view.cluster.host_named(host))) or {}).get("backup", ())
+    lines = (master_lines(view, host) or {}).get("backup", ())
     pairs = (line.split() for line in lines)
     return {pair[0]: int(pair[1]) for pair in pairs if len(pair) == 2 and pair[1].isdigit()}
 
@@ -77,7 +78,7 @@ def _scheduled(view: View, last: KnownBackup | None, *, old: bool) -> Verdict:
     failure = _latest(view, _FAILURE)
     host = failure[1] if failure else view.a_master
     failed = f"failed at {failure[0]:%Y-%m-%d %H:%M} UTC on {host}" if failure else ""
-    words = (output_of(view.facts(host), control_plane(view.cluster.host_named(host))) or {}).get("backup-log", ())
+    words = (master_lines(view, host) or {}).get("backup-log", ())
     if old or (last is None and failure):
         how = f"the last one is {age_text((view.now - last.at).total_seconds())} old" if last else "there is none yet"
         return Finding(

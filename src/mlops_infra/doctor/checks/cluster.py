@@ -2,21 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from mlops_infra.core import Probe
-from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict
+from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict, api_probes
 from mlops_infra.doctor.view import View
-from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, drift
 
 
-def _drift_api(cluster: Cluster) -> frozenset[Probe[Any]]:
-    del cluster
-    return frozenset({CLUSTER_CONFIGURATION})
-
-
-@Check.named("cluster.config", Severity.WARNING, scope="cluster", api=_drift_api)
+@Check.named("cluster.config", Severity.WARNING, scope="cluster", api=api_probes(CLUSTER_CONFIGURATION))
 def _configuration(view: View, _: str) -> Verdict:
     """Does the cluster's kubeadm configuration match cluster.yaml? Networks, endpoint and name of a cluster stay as
     they were when kubeadm created it. `mlops-infra up` applies the other settings."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable
 from datetime import datetime
 from shlex import quote
 from typing import Any
@@ -15,6 +14,7 @@ from mlops_infra.doctor.check import (
     OK,
     Check,
     Finding,
+    Needs,
     Severity,
     Skipped,
     Verdict,
@@ -25,15 +25,7 @@ from mlops_infra.doctor.check import (
 from mlops_infra.doctor.evidence.masters import MASTER, master_lines, own_server
 from mlops_infra.doctor.evidence.needs import container_needs, master_needs, master_system_needs
 from mlops_infra.doctor.evidence.workloads import not_running_on
-from mlops_infra.doctor.probes import (
-    CONTAINERS,
-    LEASES,
-    SYSTEM,
-    control_plane,
-    control_plane_of_masters,
-    output_of,
-    parse_containers,
-)
+from mlops_infra.doctor.probes import CONTAINERS, LEASES, SYSTEM, control_plane_of_masters, parse_containers
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import ENCRYPTION_FLAG, Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -44,8 +36,6 @@ from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, read_configu
 from mlops_infra.phases.kubeadm.manifests import COMPONENTS, MANIFESTS, manifest_of, manifest_probe
 from mlops_infra.phases.kubeadm.undeclared import undeclared_findings
 from mlops_infra.phases.preflight.finding import PreflightFinding
-
-Needs = Callable[[Cluster, Host], frozenset[Probe[Any]]]
 
 _LEASE_OLD = 60.0
 """Seconds. Leaders renew their lease every 2 s; another instance takes over 15 s after the last renewal."""
@@ -215,7 +205,7 @@ def _manifests(view: View, host: str) -> Verdict:
     """Do all static pods have their manifests? The kubelet runs etcd, API server, controller manager and scheduler from
     manifests in /etc/kubernetes/manifests. If one was moved away, the doctor searches for it, so that the remedy can
     move it back. `up` writes an empty or damaged one again."""
-    lines = output_of(view.facts(host), control_plane(view.cluster.host_named(host)))
+    lines = master_lines(view, host)
     if lines is None:
         return Skipped("the master's script did not respond")
     elsewhere = dict(line.split("\t", 1) for line in lines.get("elsewhere", ()) if "\t" in line)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from datetime import timedelta
 from shlex import join
-from typing import Any
 
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, kubectl, on_host
 from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.evidence.needs import certificate_needs, kubelet_needs, master_needs
-from mlops_infra.doctor.evidence.nodes import NO_NODE, node_info, version_numbers
+from mlops_infra.doctor.evidence.nodes import NO_NODE, node_info, node_lines, version_numbers
+from mlops_infra.doctor.evidence.objects import age
 from mlops_infra.doctor.evidence.units import unit_finding
 from mlops_infra.doctor.probes import CERTIFICATES, KUBELET, OBJECTS, kubelet, output_of, parse_certificates
 from mlops_infra.doctor.probes import NODES as LISTED
@@ -58,16 +58,12 @@ def _local_mode(view: View, _: str) -> Verdict:
     )
 
 
-def _kubelet_log(view: View, host: str) -> tuple[str, ...]:
-    return (output_of(view.facts(host), kubelet(view.cluster)) or {}).get("kubelet-log", ())
-
-
 @Check.named("kubelet.config", Severity.ERROR, roles=NODES, needs=kubelet_needs)
 def _kubelet_config(view: View, host: str) -> Verdict:
     """Can the kubelet read its configuration? A kubelet that cannot read /var/lib/kubelet/config.yaml exits at once and
     restarts. kubeadm writes the file again from the cluster's copy."""
     fact = view.facts(host).value(KUBELET)
-    log = _kubelet_log(view, host)
+    log = node_lines(view, host, "kubelet-log")
     words = [line for line in log if any(word in line for word in _CONFIG_WORDS)]
     if fact is None or not words or (fact.active == "active" and fact.sub == "running"):
         return OK
@@ -92,7 +88,7 @@ def _kubelet_up(view: View, host: str) -> Verdict:
     """Does the kubelet run, and is it healthy? The kubelet starts the pods of its node and reports to the cluster.
     After 40 seconds without a report the node is NotReady; five minutes later its pods start on other nodes."""
     finding = unit_finding("kubelet.service", view.answer(host, KUBELET), host)
-    log = _kubelet_log(view, host)
+    log = node_lines(view, host, "kubelet-log")
     if finding is not None:
         evidence = "\n".join([finding.evidence, *log[-2:]])
         remedy = finding.remedy or on_host(host, "systemctl restart kubelet")
@@ -146,7 +142,7 @@ def _csrs(view: View, _: str) -> Verdict:
         if spec.get("signerName") != _SERVING or request.get("status", {}).get("conditions"):
             continue
         made = meta.get("creationTimestamp", "")
-        if made and view.now - _parsed(made, view) > _CSR_AGE:
+        if made and age(view, made) > _CSR_AGE:
             pending.append((meta.get("name", ""), spec.get("username", "").removeprefix("system:node:")))
     if not pending:
         return OK
@@ -162,15 +158,6 @@ def _csrs(view: View, _: str) -> Verdict:
         remedy,
         hosts=hosts,
     )
-
-
-def _parsed(text: str, view: View) -> Any:
-    from datetime import datetime
-
-    try:
-        return datetime.fromisoformat(text.replace("Z", "+00:00"))
-    except ValueError:
-        return view.now
 
 
 @Check.named(

@@ -91,27 +91,25 @@ def _network(view: View, host: str) -> Verdict:
 def _devices(view: View, host: str) -> Verdict:
     """Can all devices of the node be used? GPUs and other devices, such as nvidia.com/gpu: the node's capacity and what
     is allocatable to pods."""
-    nodes = view.api(LISTED)
-    for node in nodes or () if not isinstance(nodes, Absent) else ():
-        if node.get("metadata", {}).get("name") != host:
-            continue
-        status = node.get("status", {})
-        has, may = status.get("capacity") or {}, status.get("allocatable") or {}
-        gone = {
-            name: (number, may.get(name, 0))
-            for name, number in has.items()
-            # Resources of a vendor have its domain; those of Kubernetes itself have none.
-            if "/" in name and quantity(may.get(name, 0)) < quantity(number)
-        }
-        if not gone:
-            return OK
-        return Finding(
-            "devices are not allocatable: " + ", ".join(f"{n} {m} of {h}" for n, (h, m) in gone.items()),
-            "Node: status.capacity and status.allocatable",
-            "the device plugin reports them as broken, or does not run",
-            kubectl(view.a_master, f"describe node {host}"),
-        )
-    return NO_API
+    node = node_of(view, host)
+    if node is None:
+        return NO_API
+    status = node.get("status", {})
+    has, may = status.get("capacity") or {}, status.get("allocatable") or {}
+    gone = {
+        name: (number, may.get(name, 0))
+        for name, number in has.items()
+        # Resources of a vendor have its domain; those of Kubernetes itself have none.
+        if "/" in name and quantity(may.get(name, 0)) < quantity(number)
+    }
+    if not gone:
+        return OK
+    return Finding(
+        "devices are not allocatable: " + ", ".join(f"{n} {m} of {h}" for n, (h, m) in gone.items()),
+        "Node: status.capacity and status.allocatable",
+        "the device plugin reports them as broken, or does not run",
+        kubectl(view.a_master, f"describe node {host}"),
+    )
 
 
 @Check.named(

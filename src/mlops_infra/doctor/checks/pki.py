@@ -5,8 +5,8 @@ from __future__ import annotations
 from shlex import join
 
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, on_host
-from mlops_infra.doctor.evidence.masters import MASTER
-from mlops_infra.doctor.probes import control_plane, control_plane_of_masters, output_of
+from mlops_infra.doctor.evidence.masters import MASTER, master_lines
+from mlops_infra.doctor.probes import control_plane_of_masters
 from mlops_infra.doctor.view import View
 
 
@@ -14,7 +14,7 @@ from mlops_infra.doctor.view import View
 def _open_keys(view: View, host: str) -> Verdict:
     """Can only root read the keys of the control plane? Private keys and kubeconfigs in /etc/kubernetes must have mode
     0600: they give full control of the cluster."""
-    lines = output_of(view.facts(host), control_plane(view.cluster.host_named(host)))
+    lines = master_lines(view, host)
     if lines is None:
         return Skipped("the master did not respond")
     paths = lines.get("open", ())

@@ -84,5 +84,4 @@ def is_of(member: dict[str, Any], address: str) -> bool:
 
 
 def statuses(view: View) -> dict[str, dict[str, Any]]:
-    names = [m.name for m in view.cluster.hosts.masters]
-    return {name: status for name in names if (status := status_of(view, name)) is not None}
+    return {name: status for name in master_names(view) if (status := status_of(view, name)) is not None}

@@ -12,7 +12,7 @@ MASTER = frozenset({"master"})
 
 def own_server(view: View, host: str) -> tuple[bool | None, str]:
     """Whether a master's own API server is ready, and its response."""
-    lines = output_of(view.facts(host), control_plane(view.cluster.host_named(host)))
+    lines = master_lines(view, host)
     if lines is None:
         return None, ""
     answer = lines.get("own", ())

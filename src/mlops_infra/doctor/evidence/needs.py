@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.core import Probe
-from mlops_infra.doctor.check import NODES
+from mlops_infra.doctor.check import NODES, host_probes
 from mlops_infra.doctor.probes import (
     BACKENDS,
     BALANCER,
@@ -44,6 +44,11 @@ __all__ = [
     "workload_needs",
 ]
 
+certificate_needs = host_probes(CERTIFICATES)
+container_needs = host_probes(CONTAINERS)
+machine_needs = host_probes(MACHINE, SYSTEM)
+swap_needs = host_probes(SWAPS)
+
 
 def balancer_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     return frozenset({BALANCER}) if host in haproxy_hosts(cluster) else frozenset()
@@ -53,28 +58,8 @@ def network_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     return frozenset({SYSTEM, kubelet(cluster)}) if cluster.role(host.name) in NODES else frozenset()
 
 
-def certificate_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    del cluster, host
-    return frozenset({CERTIFICATES})
-
-
-def container_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    del cluster, host
-    return frozenset({CONTAINERS})
-
-
 def endpoint_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     return frozenset({kubelet(cluster)}) if cluster.role(host.name) in NODES else frozenset()
-
-
-def machine_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    del cluster, host
-    return frozenset({MACHINE, SYSTEM})
-
-
-def swap_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    del cluster, host
-    return frozenset({SWAPS})
 
 
 def haproxy_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:

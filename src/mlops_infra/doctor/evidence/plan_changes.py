@@ -36,6 +36,6 @@ def brief_of(changes: tuple[Change, ...]) -> str:
     return "; ".join(f"{c.title}: {c.reason}" for c in changes)
 
 
-def evidence_of(changes: tuple[Change, ...], lines: int = 8) -> str:
+def evidence_of(changes: tuple[Change, ...]) -> str:
     diff = [line for c in changes for line in c.diff.splitlines()]
-    return "\n".join(first_lines(diff, lines, "… and {} more lines"))
+    return "\n".join(first_lines(diff, 8, "… and {} more lines"))

@@ -10,8 +10,6 @@ from mlops_infra.kube.objects import selects
 
 __all__ = ["Webhook", "service_of"]
 
-_SHOWN = 5
-
 
 class Webhook:
     """One webhook of a validating or mutating configuration. `service`: empty if it is called at a URL."""
@@ -33,18 +31,18 @@ class Webhook:
             groups, resources = rule.get("apiGroups") or (), rule.get("resources") or ()
             names = [f"{name}.{group}" if group else name for group in groups for name in resources]
             operations = ", ".join(rule.get("operations") or ()).replace("*", "all changes")
-            return f"{operations} of {_some(names)}"
+            return f"{operations} of {some_of(names)}"
 
-        return _some([told(rule) for rule in self.rules], "; ")
+        return some_of(map(told, self.rules), separator="; ")
 
     def where(self, namespaces: Mapping[str, Mapping[str, str]]) -> str:
         """Its selectors in words. `namespaces`: the labels of all, by name."""
         chosen = [name for name, labels in namespaces.items() if selects(self._namespaces, labels)]
         others = [name for name in namespaces if name not in chosen]
         if len(others) < len(chosen):
-            text = f"in all namespaces but {_some(others)}" if others else "in all namespaces"
+            text = f"in all namespaces but {some_of(others)}" if others else "in all namespaces"
         else:
-            text = f"in {_some(chosen)}" if chosen else "in no namespace that exists now"
+            text = f"in {some_of(chosen)}" if chosen else "in no namespace that exists now"
         text += ", for objects with certain labels" if self._objects else ""
         return text + (", where its matchConditions hold" if self._has_conditions else "")
 
@@ -73,7 +71,3 @@ def service_of(raw: Mapping[str, Any]) -> str:
     """`namespace/name` of the `service` of a webhook's clientConfig or an APIService's spec; empty if it has none."""
     service = raw.get("service")
     return f"{service.get('namespace', '')}/{service.get('name', '')}" if service else ""
-
-
-def _some(words: Sequence[str], between: str = ", ") -> str:
-    return some_of(words, _SHOWN, between)

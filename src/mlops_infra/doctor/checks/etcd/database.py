@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, kubectl
-from mlops_infra.doctor.evidence.etcd import etcdctl, master_names, status_of
+from mlops_infra.doctor.evidence.etcd import etcdctl, master_names, status_of, statuses
 from mlops_infra.doctor.evidence.masters import MASTER
-from mlops_infra.doctor.probes import control_plane_of_masters, kubelet, kubelet_of_masters, output_of
+from mlops_infra.doctor.evidence.nodes import node_lines
+from mlops_infra.doctor.probes import control_plane_of_masters, kubelet_of_masters
 from mlops_infra.doctor.view import View
 
 _QUOTA = 2 * 1024**3
@@ -37,7 +38,7 @@ _WASTE_FROM = 512 * 1024**2
 def _alarms(view: View, _: str) -> Verdict:
     """Has etcd raised an alarm? NOSPACE: the database reached its quota and accepts no writes until it is compacted and
     the alarm disarmed. CORRUPT: a member's data differs from the others'."""
-    errors = {m: s.get("errors") for m in master_names(view) if (s := status_of(view, m)) is not None}
+    errors = {name: status.get("errors") for name, status in statuses(view).items()}
     if not errors:
         return Skipped("no member responded")
     # A member without a leader reports that here too; etcd.quorum covers it.
@@ -79,7 +80,7 @@ def _size(view: View, host: str) -> Verdict:
 def _buckets(view: View, host: str) -> list[tuple[float, float]]:
     """Upper bound in seconds → number of writes since the member started that were at most that slow."""
     found = []
-    for line in (output_of(view.facts(host), kubelet(view.cluster)) or {}).get("etcd-wal", ()):
+    for line in node_lines(view, host, "etcd-wal"):
         bound, _, count = line.partition(" ")
         try:
             found.append((float(bound), float(count)))
@@ -134,10 +135,9 @@ def _consistency(view: View, _: str) -> Verdict:
     """Do etcd's members have the same data? A member cannot be further behind in revisions than in applied entries;
     this finds large differences without any extra load. A corrupt member that detects itself raises an alarm
     (etcd.alarm), and `etcdctl endpoint hashkv --cluster` compares all data."""
-    names = [m.name for m in view.cluster.hosts.masters]
-    counts = {n: c for n in names if (s := status_of(view, n)) is not None and (c := _counts(s)) is not None}
+    counts = {name: found for name, status in statuses(view).items() if (found := _counts(status))}
     if len(counts) < 2:
-        return OK if len(names) == 1 else Skipped("fewer than two members reported their revision")
+        return OK if len(master_names(view)) == 1 else Skipped("fewer than two members reported their revision")
     first, (applied, revision) = max(counts.items(), key=lambda item: item[1])
     # An entry raises the revision by at most one, so no member can be further behind in revisions than in entries.
     wrong = tuple(

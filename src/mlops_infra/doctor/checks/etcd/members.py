@@ -29,7 +29,7 @@ from mlops_infra.doctor.evidence.etcd import (
     statuses,
 )
 from mlops_infra.doctor.evidence.masters import MASTER, master_lines
-from mlops_infra.doctor.probes import ScriptOutput, control_plane, control_plane_of_masters, output_of
+from mlops_infra.doctor.probes import ScriptOutput, control_plane_of_masters
 from mlops_infra.doctor.view import View
 from mlops_infra.engine.quorum import majority
 from mlops_infra.kube.node import nodes_in
@@ -270,7 +270,7 @@ def _removed(view: View, host: str) -> Verdict:
     own = view.cluster.host_named(host)
     if any(is_of(member, own.node_address) for member in members):
         return OK
-    if not _has_joined(output_of(view.facts(host), control_plane(own)) or {}):
+    if not _has_joined(master_lines(view, host) or {}):
         return Skipped("it has not joined yet, or cp.manifest reports what is missing")
     runs = status_of(view, host) is not None
     return Finding(

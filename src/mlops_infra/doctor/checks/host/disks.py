@@ -136,10 +136,6 @@ def _kib(number: int) -> str:
     return f"{number / 1048576:.1f} GiB"
 
 
-def _count(number: int) -> str:
-    return f"{number}"
-
-
 @Check.named("host.readonly", Severity.ERROR, needs=machine_needs)
 def _readonly(view: View, host: str) -> Verdict:
     """Are the disks writable? If the kernel made a file system of /, /var or /var/lib read-only, etcd and the kubelet
@@ -176,7 +172,7 @@ INODES = Check(
     "host.inodes",
     "Are there free inodes?",
     Severity.ERROR,
-    _space("inodes", "inodes", _count),
+    _space("inodes", "inodes", str),
     "A file system without free inodes is full, even if df shows free space: many small files, often old image layers.",
     needs=_data_needs,
 )

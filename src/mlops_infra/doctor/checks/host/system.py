@@ -96,7 +96,6 @@ def _resources(view: View, host: str) -> Verdict:
     cpus, memory, _ = NEEDS[role]
     short = []
     if system.cpus < cpus:
-        short.append(f"{system.cpus} CPU of {cpus}")
         short.append(f"{system.cpus} of {cpus} CPU")
     if system.memory < memory * _MIB:
         short.append(f"{system.memory // _MIB} of {memory} MiB memory")
