@@ -31,7 +31,7 @@ class Arriving:
     applies: Callable[[Cluster], bool] = _always
     """Whether it changes anything on this platform."""
     was_on: Callable[[Cluster], bool] = lambda _: False
-    """Whether release 0.5 and earlier ones gave it to this platform without the key."""
+    """Whether a platform whose record has no values has it without the key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ class Kept:
 
     key: str
     earlier: Any
-    """What release 0.5 and earlier ones had without the key, or a function of the applied cluster that returns it."""
+    """Its value on a platform whose record has no values, or a function of the applied cluster that returns it."""
     applies: Callable[[Cluster], bool] = _always
     """Whether the platform has the part that the key is for. A part that is added later gets the default."""
 

@@ -47,7 +47,7 @@ class Loaded:
     """A valid cluster and its source.
 
     `document`: the file with the overlay merged in, as plain values without defaults. `warnings` do not prevent any
-    command. `harmful`: errors that an earlier release did not report; they only stop the file from being applied.
+    command. `harmful`: errors that a running platform may have; they only stop the file from being applied.
     """
 
     cluster: Cluster
@@ -110,7 +110,7 @@ def load_text(
 
 
 def read_as_released(tree: Tree) -> tuple[Cluster, dict[str, Any]]:
-    """Returns the platform that release 0.5 made of a file, and the file without defaults. It runs no checks.
+    """Returns the platform of a file that was recorded without values, and the file itself. It runs no checks.
 
     Raises ConfigError or ValidationError.
     """

@@ -71,7 +71,7 @@ def with_kubernetes(values: Values, kubernetes: str) -> Values:
 
 
 def earlier_defaults(document: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns what release 0.5 had for the keys that this file omits, as far as that needs no cluster."""
+    """Returns what a record without values means for the keys that this file omits, if that needs no cluster."""
     values = {f"versions.{name}": version for name, version in releases().earlier_defaults.items()}
     values |= {kept.key: kept.earlier for kept in KEPT if not callable(kept.earlier)}
     declined = {one.key: one.declined_by for one in ARRIVING if is_omitted(document, one.key)}

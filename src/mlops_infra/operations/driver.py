@@ -182,13 +182,8 @@ class DriverUpdate:
     boot: Command
     wanted: DriverState
 
-    @property
-    def id(self) -> str:
-        return "updates:driver"
-
-    @property
-    def title(self) -> str:
-        return "updates of kernel and driver"
+    id = "updates:driver"
+    title = "updates of kernel and driver"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({self.boot})

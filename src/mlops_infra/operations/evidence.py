@@ -17,6 +17,7 @@ from mlops_infra.core import (
     Stat,
     StatFact,
 )
+from mlops_infra.operations.scripted import done, pending, unknown
 
 __all__ = [
     "DATA_GONE",
@@ -149,7 +150,7 @@ def init_status(seen: Evidence, host: str) -> OperationStatus:
     if seen.nothing:
         if seen.node:
             return _broken(seen, host, "master", f"the cluster has a node {host}, but this host has no files of it")
-        return OperationStatus(OperationState.PENDING, "not initialised")
+        return pending("not initialised")
     return _half(seen, host, "master", "an incomplete control plane")
 
 
@@ -165,7 +166,7 @@ def join_status(seen: Evidence, host: str, role: str) -> OperationStatus:
     if seen.nothing:
         if seen.node:
             return _broken(seen, host, role, f"the cluster has a node {host}, but this host has no files of it")
-        return OperationStatus(OperationState.PENDING, "not joined")
+        return pending("not joined")
     if role == "worker" and seen.apiserver:
         return _broken(seen, host, role, "this worker has a control plane")
     return _half(seen, host, role, "an incomplete join")
@@ -174,7 +175,7 @@ def join_status(seen: Evidence, host: str, role: str) -> OperationStatus:
 def _early(seen: Evidence, what: str) -> OperationStatus | None:
     """The status where the files do not matter. The scripts wait for a kubeadm that is still running."""
     if not seen.known:
-        return OperationStatus(OperationState.UNKNOWN, "the host was not queried")
+        return unknown("the host was not queried")
     if seen.interrupted:
         still = "is still running" if seen.running else "did not finish"
         return OperationStatus(OperationState.PENDING, f"an earlier {what} {still}", in_progress=seen.running)
@@ -184,14 +185,14 @@ def _early(seen: Evidence, what: str) -> OperationStatus | None:
 def _half(seen: Evidence, host: str, role: str, brief: str) -> OperationStatus:
     """Incomplete files: broken, unless kubeadm is running."""
     if seen.running:
-        return OperationStatus(OperationState.UNKNOWN, "a kubeadm is running that mlops-infra did not start")
+        return unknown("a kubeadm is running that mlops-infra did not start")
     return _broken(seen, host, role, brief)
 
 
 def _done_unless_unknown(seen: Evidence, host: str, role: str) -> OperationStatus:
     if seen.node is False:
         return _broken(seen, host, role, "the host has joined, but the cluster has no such node")
-    return OperationStatus(OperationState.DONE)
+    return done()
 
 
 def _broken(seen: Evidence, host: str, role: str, brief: str) -> OperationStatus:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal
 
-from mlops_infra.core import Facts, Input, Inputs, Operation, OperationStatus, PutFile, Script, bracketed, https_url
+from mlops_infra.core import Input, Inputs, Operation, PutFile, Script, bracketed, https_url
 from mlops_infra.errors import InfraError
 from mlops_infra.operations.evidence import evidence, evidence_probes, init_status, join_status, marker
 from mlops_infra.render import render
@@ -96,7 +96,7 @@ def kubeadm_init(
         id=INIT,
         title=f"kubeadm init on {node}",
         probes=evidence_probes(node, INIT),
-        status=partial(_init_status, node),
+        status=lambda facts: init_status(evidence(facts, node, INIT), node),
         script=lambda _: script,
         telling=telling,
         is_transient=_is_transient,
@@ -128,7 +128,7 @@ def kubeadm_join(joiner: Joiner, *, seed: str, kubernetes: str) -> Operation:
         id=JOIN,
         title=f"kubeadm join of {joiner.node} as a {joiner.role}",
         probes=evidence_probes(joiner.node, JOIN),
-        status=partial(_join_status, joiner.node, joiner.role),
+        status=lambda facts: join_status(evidence(facts, joiner.node, JOIN), joiner.node, joiner.role),
         script=partial(_join_script, joiner, seed),
         inputs=tuple(inputs),
         after_failure=Input(seed, drop, deadline=2 * _PATIENCE) if joiner.role == "master" else None,
@@ -149,14 +149,6 @@ def telling(output: str) -> str:
 def _is_transient(told: str) -> bool:
     """kubeadm gives some requests to etcd one try of two seconds. A health check that failed has had its minutes."""
     return "is not healthy after" not in told and any(word in told for word in _PASSING)
-
-
-def _init_status(node: str, facts: Facts) -> OperationStatus:
-    return init_status(evidence(facts, node, INIT), node)
-
-
-def _join_status(node: str, role: str, facts: Facts) -> OperationStatus:
-    return join_status(evidence(facts, node, JOIN), node, role)
 
 
 def _join_script(joiner: Joiner, seed: str, inputs: Inputs) -> Script:

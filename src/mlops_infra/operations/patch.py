@@ -57,13 +57,8 @@ class Updates:
     with_runtime: bool = False
     driver: Driver | None = None
 
-    @property
-    def id(self) -> str:
-        return "updates"
-
-    @property
-    def title(self) -> str:
-        return "package updates"
+    id = "updates"
+    title = "package updates"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({Command("updates", f"{self._prelude}{self._upgrade('-s ')}", timeout=60)})

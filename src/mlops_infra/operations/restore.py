@@ -17,7 +17,6 @@ from mlops_infra.core import (
     Input,
     Inputs,
     Operation,
-    OperationState,
     OperationStatus,
     Probe,
     PutFile,
@@ -27,6 +26,7 @@ from mlops_infra.core import (
     https_url,
 )
 from mlops_infra.operations.evidence import evidence
+from mlops_infra.operations.scripted import done, pending, unknown
 from mlops_infra.render import render
 
 __all__ = ["STATE", "Master", "Restore", "emptied_command", "host_state_script", "keys_script", "rejoined"]
@@ -189,10 +189,10 @@ class Restore:
 def _status(facts: Facts, probe: Stat) -> OperationStatus:
     answer = facts.get(probe)
     if isinstance(answer, StatFact):
-        return OperationStatus(OperationState.DONE)
+        return done()
     if isinstance(answer, Absent):
-        return OperationStatus(OperationState.PENDING, "not done yet")
-    return OperationStatus(OperationState.UNKNOWN, "the host was not queried")
+        return pending("not done yet")
+    return unknown("the host was not queried")
 
 
 def rejoined(join: Operation, node: str) -> Operation:
@@ -201,7 +201,7 @@ def rejoined(join: Operation, node: str) -> Operation:
     def status(facts: Facts) -> OperationStatus:
         seen = evidence(facts, node, join.id)
         if seen.known and seen.nothing and not seen.interrupted:
-            return OperationStatus(OperationState.PENDING, "its host is newer than the backup")
+            return pending("its host is newer than the backup")
         return join.status(facts)
 
     return replace(join, status=status)

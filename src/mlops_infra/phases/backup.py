@@ -7,7 +7,7 @@ from shlex import quote
 from urllib.parse import quote as url_quote
 
 from mlops_infra.common.durations import parse_duration
-from mlops_infra.core import FailurePolicy, Handler, Phase, Resource, Step, StepId
+from mlops_infra.core import Handler, Phase, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.backup import CopyDestination, S3Destination, SshDestination
 from mlops_infra.model.sections.hosts import Host
@@ -15,6 +15,8 @@ from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE, fold
 from mlops_infra.operations.etcd_snapshot import snapshot_script
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.outbound import outbound_proxy
+from mlops_infra.phases.per_host import phase_on_hosts
+from mlops_infra.phases.units import no_timer
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload
 
@@ -45,7 +47,6 @@ DUMP_RECIPIENTS = "/etc/mlops-infra/ml-dumps/recipients"
 """The same public keys for the dumps of the ML database, which need no schedule."""
 DUMP_SCRIPT = "/usr/local/lib/mlops-infra/mlops-infra-ml-dump"
 _SERVICE = f"/etc/systemd/system/{UNIT}.service"
-_TIMER = f"/etc/systemd/system/{UNIT}.timer"
 _SLACK = 120
 """Seconds that a master's clock, and its view of the other masters' backups, may be late."""
 _WITHOUT_ETCDUTL = ("1.34.0", "1.34.1", "1.34.2")
@@ -54,21 +55,14 @@ _WITHOUT_ETCDUTL = ("1.34.0", "1.34.1", "1.34.2")
 
 def backup_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """On masters only. When disabled, timer and keys are removed; existing bundles stay."""
-    steps = tuple(
-        Step(
-            NAME,
-            host.name,
-            _resources(cluster, host, context.backup) if cluster.backup.schedule.enabled else _gone(),
-            needs=frozenset({StepId("control-plane", host.name)}),
-        )
-        for host in cluster.hosts.masters
-    )
-    return Phase(NAME, "Scheduled backups", steps, FailurePolicy(0.5))
+    resources = {host.name: _resources(cluster, host, context.backup) for host in cluster.hosts.masters}
+    return phase_on_hosts(NAME, "Scheduled backups", resources, needs="control-plane", tolerated_share=0.5)
 
 
 def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resource, ...]:
     settings = cluster.backup
-    reload = (daemon_reload(),)
+    if not settings.schedule.enabled:
+        return _gone()
     packages = {"age": None}
     packages |= {"openssh-client": None} if any(p.ssh for p in settings.copies) else {}
     packages |= {"curl": None} if any(p.s3 for p in settings.copies) else {}
@@ -95,7 +89,7 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         File(f"{_SETTINGS}/site.tar", given.site, mode=0o600, sensitive=True),
         *(resource for place in settings.copies for resource in _place(cluster, place, given)),
         File(SCRIPT, script, mode=0o755),
-        File(_SERVICE, render("backup/backup.service.j2", script=SCRIPT), notifies=reload),
+        File(_SERVICE, render("backup/backup.service.j2", script=SCRIPT), notifies=(daemon_reload(),)),
         *backup_timer(cluster, UNIT),
     )
 
@@ -197,11 +191,7 @@ def assignments(**values: str) -> str:
 
 def _gone() -> tuple[Resource, ...]:
     keys = Handler("backup:keys", f"rm -rf {_SETTINGS}\n", order=6)
-    return (
-        Missing(_TIMER, notifies=(daemon_reload(),)),
-        Missing(_SERVICE, notifies=(daemon_reload(),)),
-        Missing(SCRIPT, notifies=(keys,)),
-    )
+    return *no_timer(UNIT), Missing(SCRIPT, notifies=(keys,))
 
 
 def window_of(delay: str) -> int:

@@ -48,13 +48,8 @@ class NodesReady:
     Ready=Unknown means that the host is off. `up` does not wait for it: the steps of the host report it.
     """
 
-    @property
-    def id(self) -> str:
-        return "nodes:ready"
-
-    @property
-    def title(self) -> str:
-        return "nodes are Ready"
+    id = "nodes:ready"
+    title = "nodes are Ready"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({NODES})

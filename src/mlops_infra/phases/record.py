@@ -6,13 +6,14 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Any
 
-from mlops_infra.core import Change, Facts, Phase, Probe, PutFile, Secret, Sha256, Shell, Step, StepId
+from mlops_infra.core import Change, Facts, Phase, Probe, PutFile, Secret, Sha256, Shell
 from mlops_infra.engine.lock import LOCK_DIRECTORY
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.defaults import ARRIVING, KEPT
 from mlops_infra.model.omitted import Values, value_of
 from mlops_infra.phases.adopted import managed_components
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.per_host import phase_on_hosts
 from mlops_infra.render import render
 from mlops_infra.resources import File
 
@@ -70,12 +71,8 @@ class _Copy(File):
 def record_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """Configuration and secrets, mode 0600 on each master: every workstation takes them from there."""
     files = tuple(_file(f"{DIRECTORY}/{name}", text, context) for name, text in sorted(context.copies.items()))
-    steps = tuple(
-        Step(NAME, host.name, files, needs=frozenset({StepId("control-plane", host.name)}))
-        for host in cluster.hosts.masters
-        if files
-    )
-    return Phase(NAME, "Copy of the configuration", steps)
+    resources = {host.name: files for host in cluster.hosts.masters if files}
+    return phase_on_hosts(NAME, "Copy of the configuration", resources, needs="control-plane", tolerated_share=0.0)
 
 
 def values_to_record(cluster: Cluster, before: Values, sections: Collection[str] | None = None) -> dict[str, Any]:

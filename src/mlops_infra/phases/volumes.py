@@ -16,6 +16,7 @@ from mlops_infra.phases.backup import assignments, backup_timer, bucket_url, kno
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.phases.outbound import outbound_proxy
+from mlops_infra.phases.per_host import phase_on_hosts
 from mlops_infra.render import render
 from mlops_infra.render.environment import render_objects
 from mlops_infra.resources import ApiObjects, Directory, File, Packages, daemon_reload
@@ -64,11 +65,8 @@ runs or not. A StatefulSet's line has the beginning of the names of its claims, 
 def restic_phase(cluster: Cluster, _: PhaseContext) -> Phase:
     """A phase of its own, because a restore needs it on bare hosts."""
     packages = {"restic": None} | ({"openssh-client": None} if any(p.ssh for p in cluster.backup.copies) else {})
-    steps = tuple(
-        Step("restic", host.name, (Packages("restic", packages),), needs=frozenset({StepId("runtime", host.name)}))
-        for host in (cluster.nodes if cluster.backup.saves_volumes else ())
-    )
-    return Phase("restic", "restic", steps, FailurePolicy(1.0))
+    resources = {host.name: (Packages("restic", packages),) for host in cluster.nodes if cluster.backup.saves_volumes}
+    return phase_on_hosts("restic", "restic", resources, needs="runtime")
 
 
 def volumes_phase(cluster: Cluster, context: PhaseContext) -> Phase:

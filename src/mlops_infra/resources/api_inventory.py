@@ -24,6 +24,7 @@ from mlops_infra.resources.api_ownership import (
     occupants,
     reason_to_stay,
 )
+from mlops_infra.resources.api_ready import kubectl_prelude
 from mlops_infra.resources.text import quote
 
 __all__ = ["Inventory", "Owned", "adopt", "foreign", "some"]
@@ -152,7 +153,7 @@ class Inventory:
         """Deletes those of `gone` that are ours."""
         script = REMOVE.replace("@SINCE@", self._since(facts or Facts())).replace("@SECONDS@", scaled(deadline))
         title = f"delete {len(gone)} objects of {self.component}"
-        return Shell(title, _prelude(kubeconfig) + script, 2 * deadline, _documents(gone))
+        return Shell(title, kubectl_prelude(kubeconfig) + script, 2 * deadline, _documents(gone))
 
     def forget(self, kubeconfig: str) -> Shell:
         """Deletes the list of a component without objects."""
@@ -183,17 +184,13 @@ def foreign(objects: Iterable[Owned], facts: Facts) -> tuple[Owned, ...]:
 
 def adopt(objects: tuple[Owned, ...], kubeconfig: str) -> Shell:
     """Records on these objects that somebody else made them."""
-    script = f"{_prelude(kubeconfig)}kubectl annotate --overwrite -f - {ADOPTED}=true\n"
+    script = f"{kubectl_prelude(kubeconfig)}kubectl annotate --overwrite -f - {ADOPTED}=true\n"
     return Shell(f"mark {len(objects)} objects as adopted", script, 60, _documents(objects))
 
 
 def some(names: Sequence[str]) -> str:
     """The first three, and how many more there are."""
     return some_of(names, 3)
-
-
-def _prelude(kubeconfig: str) -> str:
-    return f'{OWN_SERVER}kubectl() {{ command {KUBECTL.format(quote(kubeconfig))} "$@"; }}\n'
 
 
 def _documents(objects: tuple[Owned, ...]) -> bytes:

@@ -61,7 +61,7 @@ class ApiObjects:
         return frozenset(asked | {kept.probe} if (kept := self._kept()) else asked)
 
     def diff(self, facts: Facts) -> Change | None:
-        answers = [(m, _answer(facts, m)) for m in self.manifests]
+        answers = [(m, facts.answer(probe_of(m))) for m in self.manifests]
         unknown = [m for m, answer in answers if not isinstance(answer, Mapping | Absent)]
         kept = self._kept()
         is_list_read = kept is not None and kept.is_read(facts)
@@ -158,11 +158,6 @@ class ApiObjects:
 def probe_of(manifest: Manifest) -> ApiObject:
     """The probe for the object that a manifest describes."""
     return Owned.of(manifest).probe
-
-
-def _answer(facts: Facts, manifest: Manifest) -> object:
-    probe: Probe[Mapping[str, Any]] = probe_of(manifest)
-    return facts.answer(probe)
 
 
 def _named(manifest: Manifest) -> str:

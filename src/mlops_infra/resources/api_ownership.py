@@ -41,7 +41,7 @@ _GENERATED = (
     "kueue-webhook-server-cert",
 )
 """These do not count either: the ConfigMap in every namespace, and certificates that our scripts or add-ons make.
-Those of MetalLB and Kueue are empty in their manifests: on older platforms the API records no field of them as ours."""
+Those of MetalLB and Kueue are empty in their manifests, so the API may record no field of them as ours."""
 
 _VERDICT = (
     '{{define "one"}}{{$made := .metadata.creationTimestamp}}{{$ours := false}}{{$first := false}}'
@@ -97,7 +97,7 @@ def reason_to_stay(found: Item, since: str) -> str:
     """Why this object is not deleted; empty if it is.
 
     `since`: when its inventory was created. An inventory is written before its objects, so an older object was there
-    before, also if a release that set no annotation has applied over it. Unless our own apply has created it.
+    before, also if we have applied over it without the annotation. Unless our own apply has created it.
     """
     meta = found["metadata"]
     made = meta.get("creationTimestamp") or since

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.core import ABSENT, Change, Facts, Handler, Kind, Probe, PutFile, ReadText, Shell, Stat, StatFact
+from mlops_infra.core import ABSENT, Change, Facts, Handler, Kind, Probe, PutFile, ReadText, Shell, Stat
 from mlops_infra.resources.text import quote, unified
 
 __all__ = ["HostsEntries"]
@@ -51,7 +51,9 @@ class HostsEntries:
         if new == old:
             return None
         stat = facts.value(Stat(self.path))
-        mode, owner, group = (stat.mode, stat.owner, stat.group) if _is_file(stat) and stat else (0o644, "root", "root")
+        mode, owner, group = (
+            (stat.mode, stat.owner, stat.group) if stat and stat.kind == "file" else (0o644, "root", "root")
+        )
         put = PutFile(self.path, new.encode("utf-8", "surrogateescape"), mode, owner, group)
         reason = "our block differs" if BEGIN in old else "our block is not there"
         said = unified(old.splitlines(keepends=True), new.splitlines(keepends=True), self.path)
@@ -91,7 +93,3 @@ class HostsEntries:
         while number < len(lines) and (names := set(lines[number].split()[1:])) and names <= ours:
             number += 1
         return number
-
-
-def _is_file(stat: StatFact | None) -> bool:
-    return stat is not None and stat.kind == "file"

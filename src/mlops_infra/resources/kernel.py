@@ -36,13 +36,11 @@ class KernelModules:
     modules: tuple[str, ...]
     path: str = "/etc/modules-load.d/mlops-infra.conf"
 
+    title = "kernel modules"
+
     @property
     def id(self) -> str:
         return f"kernel-modules:{self.path}"
-
-    @property
-    def title(self) -> str:
-        return "kernel modules"
 
     @property
     def _file(self) -> File:
@@ -92,13 +90,11 @@ class Sysctls:
     skip: tuple[str, ...] = ()
     path: str = "/etc/sysctl.d/90-mlops-infra.conf"
 
+    title = "kernel settings (sysctl)"
+
     @property
     def id(self) -> str:
         return f"sysctls:{self.path}"
-
-    @property
-    def title(self) -> str:
-        return "kernel settings (sysctl)"
 
     @property
     def wanted(self) -> dict[str, str]:

@@ -80,7 +80,7 @@ class Packages:
         lines += [transition(n, "not held", "held") for n in unheld if n not in wrong]
         lines += [transition(n, _version(facts.value(Package(n))), "removed") for n in extra]
         # Not those of another version: replacing them could interrupt a service.
-        absent = [n for n in self.along if n not in self.packages and _is_absent(facts, n)]
+        absent = [n for n in self.along if n not in self.packages and isinstance(facts.answer(Package(n)), Absent)]
         script = self._transaction(wrong, extra, absent) + _hold(unheld)
         if wrong or extra:
             script = APT_PRELUDE + script
@@ -162,11 +162,6 @@ def _hold(names: list[str]) -> str:
         f"tries=0\nuntil apt-mark hold {' '.join(map(quote, names))}; do\n"
         "  tries=$((tries + 1)); [ $tries -lt 60 ] || exit 1; sleep 5\ndone\n"
     )
-
-
-def _is_absent(facts: Facts, name: str) -> bool:
-    answer = facts.answer(Package(name))
-    return isinstance(answer, Absent)
 
 
 def _satisfies(fact: PackageFact | None, glob: str | None) -> bool:

@@ -34,13 +34,8 @@ class PendingHandlers:
     deadline: int = 300
     others: tuple[Resource, ...] = field(default=(), repr=False, compare=False)
 
-    @property
-    def id(self) -> str:
-        return "pending-handlers"
-
-    @property
-    def title(self) -> str:
-        return "restarts left over from an earlier run"
+    id = "pending-handlers"
+    title = "restarts left over from an earlier run"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({PENDING})

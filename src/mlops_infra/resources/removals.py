@@ -141,7 +141,7 @@ def parts_of(resource: Resource) -> Iterator[Resource]:
 
 
 def files_of(facts: Facts) -> Mapping[str, str]:
-    """The files that the host's manifest lists. An old manifest lists resource ids only; their sha256 is not known."""
+    """The files that the host's manifest lists. One with only resource ids (`owned`) has no sha256 of them."""
     text = facts.value(MANIFEST)
     try:
         manifest = json.loads(text or "{}")
@@ -165,13 +165,8 @@ class Removals:
 
     declared: frozenset[str] = field(repr=False)
 
-    @property
-    def id(self) -> str:
-        return "removals"
-
-    @property
-    def title(self) -> str:
-        return "files that are no longer declared"
+    id = "removals"
+    title = "files that are no longer declared"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({MANIFEST})

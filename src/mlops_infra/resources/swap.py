@@ -35,13 +35,8 @@ class SwapOff:
     """No swap now and after a reboot: active fstab lines of type `swap` are commented out, swap.target is masked (it
     also starts GPT partitions and .swap units), and no zram devices are created."""
 
-    @property
-    def id(self) -> str:
-        return "swap"
-
-    @property
-    def title(self) -> str:
-        return "swap off"
+    id = "swap"
+    title = "swap off"
 
     def probes(self) -> frozenset[Probe[Any]]:
         files: set[Probe[Any]] = {ReadText(_FSTAB), Stat(_FSTAB), Stat(_ZRAM_GENERATOR), ReadText(_ZRAM_CONF)}

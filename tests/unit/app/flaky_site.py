@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from world import Person, Wire, World
 
-from mlops_infra.addons.metrics.addon import metrics_phase
+from mlops_infra.addons.metrics.addon import ADDON as METRICS
 from mlops_infra.app import preflight_report
 from mlops_infra.app.guards.objects import object_findings
 from mlops_infra.app.up import Converge
@@ -170,7 +170,7 @@ class FlakySite(World):
             Phase("control-plane", "", masters),
             Phase("network", "", (Step("network", API),)),
             access_phase(cluster, inputs),
-            metrics_phase(cluster, inputs),
+            METRICS.phase(cluster, inputs),
             record_phase(cluster, inputs),
         )
         phases = with_user_addons(cluster, inputs, phases)

@@ -17,7 +17,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from mlops_infra.addons.ingress.checks import INGRESS_CONFIG, INGRESS_LB
 from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
-from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL, METALLB_WEBHOOK
+from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL
+from mlops_infra.addons.metallb.state import WEBHOOK as METALLB_WEBHOOK
 from mlops_infra.addons.policies.addon import POLICIES
 from mlops_infra.addons.policies.objects import ENFORCER, WRITER
 from mlops_infra.core import (

@@ -32,7 +32,8 @@ from sick import (
 )
 
 from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
-from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL, METALLB_WEBHOOK
+from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL
+from mlops_infra.addons.metallb.state import WEBHOOK as METALLB_WEBHOOK
 from mlops_infra.addons.ml.database import CLUSTER
 from mlops_infra.addons.ml.keeper import KEEPER
 from mlops_infra.addons.ml.object_store import STORE_PROBES, servers_of

@@ -6,7 +6,8 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from mlops_infra.addons.metrics.addon import metrics_objects, metrics_phase
+from mlops_infra.addons.metrics.addon import ADDON as METRICS
+from mlops_infra.addons.metrics.addon import metrics_objects
 from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.addons.storage.addon import ADDON as STORAGE
 from mlops_infra.addons.storage.addon import storage_objects
@@ -59,7 +60,7 @@ def test_another_storage_class_or_none_removes_ours(make: Make, context: PhaseCo
 def test_without_a_node_for_pods_nothing_is_installed(make: Make, context: PhaseContext) -> None:
     hosts = {"masters": [{"name": f"m{n}", "address": f"10.0.0.{n}"} for n in (1, 2, 3)]}
     cluster = make(hosts=hosts, storage={"class": "local-path"}, metrics={"enabled": True})
-    for phase in (STORAGE.phase(cluster, context), metrics_phase(cluster, context)):
+    for phase in (STORAGE.phase(cluster, context), METRICS.phase(cluster, context)):
         assert phase.steps == ()
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from mlops_infra.core import Resource
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.units import running_service
 from mlops_infra.render import render
-from mlops_infra.resources import File, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources import File, restart_unit
 
 __all__ = ["direct_routes"]
 
@@ -38,9 +39,5 @@ def direct_routes(cluster: Cluster) -> tuple[Resource, ...]:
     network = cluster.network
     if not network.is_ours or network.backend != "vxlan-direct":
         return ()
-    restart, script = restart_unit(_UNIT), render("flannel/direct-routes.sh.j2", pod_cidr=network.pod_cidr)
-    return (
-        File(_SCRIPT, script, mode=0o755, notifies=(restart,)),
-        File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
-        UnitState(_UNIT, enabled=True, active=True),
-    )
+    script = render("flannel/direct-routes.sh.j2", pod_cidr=network.pod_cidr)
+    return File(_SCRIPT, script, mode=0o755, notifies=(restart_unit(_UNIT),)), *running_service(_UNIT, _SERVICE)

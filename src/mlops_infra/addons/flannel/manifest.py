@@ -28,17 +28,16 @@ def patched(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
     documents = parse_documents(manifest.decode())
     try:
         config = next(d for d in documents if d["kind"] == "ConfigMap")
+        template = next(d for d in documents if d.get("kind") == "DaemonSet")["spec"]["template"]
         network = json.loads(config["data"]["net-conf.json"])
         network["Network"] = cluster.network.pod_cidr
         if (backend := cluster.network.backend) != "vxlan":
             network["Backend"] = {"Type": backend} if backend == "host-gw" else {"Type": "vxlan", "DirectRouting": True}
-            template = _daemonset(documents)["spec"]["template"]
             template.setdefault("metadata", {}).setdefault("annotations", {})[BACKEND] = backend
             if backend == "vxlan-direct":
                 template["metadata"]["annotations"][_ROUTES] = "restored"
         config["data"]["net-conf.json"] = json.dumps(network, indent=2) + "\n"
-        pod = _daemonset(documents)["spec"]["template"]["spec"]
-        flanneld = next(c for c in pod["containers"] if c["name"] == "kube-flannel")
+        flanneld = next(c for c in template["spec"]["containers"] if c["name"] == "kube-flannel")
         flanneld["args"].append(f"--iface={cluster.network.interface or '$(NODE_IP)'}")
         flanneld["env"] += [
             {"name": "KUBERNETES_SERVICE_HOST", "value": cluster.endpoint_name},
@@ -47,20 +46,9 @@ def patched(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
         if not cluster.network.interface:
             flanneld["env"].append({"name": "NODE_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.hostIP"}}})
     except (StopIteration, KeyError, ValueError) as error:
-        raise _unlike() from error
+        raise InfraError(
+            "Flannel's manifest is not supported by this version of mlops-infra",
+            cause="`versions.flannel` names a release with another manifest",
+            remedy="use the version that `mlops-infra init` writes, or set `network.cni: none` and install another CNI",
+        ) from error
     return tuple(documents)
-
-
-def _daemonset(documents: list[dict[str, Any]]) -> dict[str, Any]:
-    for document in documents:
-        if document.get("kind") == "DaemonSet":
-            return document
-    raise _unlike()
-
-
-def _unlike() -> InfraError:
-    return InfraError(
-        "Flannel's manifest is not supported by this version of mlops-infra",
-        cause="`versions.flannel` names a release with another manifest",
-        remedy="use the version that `mlops-infra init` writes, or set `network.cni: none` and install another CNI",
-    )

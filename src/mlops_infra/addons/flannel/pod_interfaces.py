@@ -6,7 +6,9 @@ cuts the node's pods off until Flannel is restarted.
 
 from __future__ import annotations
 
-from mlops_infra.core import Resource, Unit, UnitFact
+from functools import partial
+
+from mlops_infra.core import Facts, Resource, Unit
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.only_where import OnlyWhere
 from mlops_infra.resources import File
@@ -43,9 +45,10 @@ def pod_interfaces(cluster: Cluster) -> tuple[Resource, ...]:
         "systemd-networkd.service": File("/etc/systemd/network/00-mlops-infra-pods.network", _UNMANAGED),
         "NetworkManager.service": File("/etc/NetworkManager/conf.d/mlops-infra.conf", _NETWORK_MANAGER),
     }
-    return tuple(OnlyWhere(file, Unit(service), _is_used) for service, file in files.items())
+    return tuple(OnlyWhere(file, (Unit(service),), partial(_is_used, service)) for service, file in files.items())
 
 
-def _is_used(service: UnitFact | None) -> bool:
+def _is_used(unit: str, facts: Facts) -> bool:
     """It runs, or starts at boot."""
+    service = facts.value(Unit(unit))
     return service is not None and (service.active == "active" or service.enabled == "enabled")

@@ -10,15 +10,17 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.folders import report
 from mlops_infra.addons.folders.report import STATUS, UNIT, folders_on
-from mlops_infra.core import Change, Facts, FailurePolicy, Kind, Phase, Probe, Resource, Shell, Step, StepId
+from mlops_infra.core import Change, Facts, Kind, Phase, Probe, Resource, Shell
 from mlops_infra.model.checks.folders import PLATFORM_PATHS
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.team_volumes import MEMBER, NFS_CLIENT
 from mlops_infra.phases.context import TEXTFILES, PhaseContext
 from mlops_infra.phases.passes.waits import READY
+from mlops_infra.phases.per_host import phase_on_hosts
+from mlops_infra.phases.units import running_service
 from mlops_infra.pod.contract.folders import LABEL_PREFIX
 from mlops_infra.render import render
-from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources import Directory, File, Packages
 
 if TYPE_CHECKING:
     from mlops_infra.addons.folders.programs.watch import Settings
@@ -51,19 +53,13 @@ _PATIENCE = 60
 
 
 def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:
-    steps = (
-        Step(_HOSTS, node, tuple(_service(cluster, node)), needs=frozenset({StepId("hosts", node)}))
-        for node in _nodes(cluster)
-    )
-    return Phase(_HOSTS, "Data folders on nodes", tuple(steps), FailurePolicy(1.0))
+    resources = {node: _service(cluster, node) for node in _nodes(cluster)}
+    return phase_on_hosts(_HOSTS, "Data folders on nodes", resources, needs="hosts")
 
 
 def ready_phase(cluster: Cluster, _: PhaseContext) -> Phase:
-    steps = (
-        Step(_READY, node, (_Readable(cluster, node),), needs=frozenset({StepId(_HOSTS, node)}))
-        for node in _nodes(cluster)
-    )
-    return Phase(_READY, "Data folders ready", tuple(steps), FailurePolicy(1.0))
+    resources = {node: (_Readable(cluster, node),) for node in _nodes(cluster)}
+    return phase_on_hosts(_READY, "Data folders ready", resources, needs=_HOSTS)
 
 
 def packages_on(cluster: Cluster, node: str) -> tuple[str, ...]:
@@ -126,8 +122,7 @@ def _service(cluster: Cluster, node: str) -> Iterator[Resource]:
         yield Directory(TEXTFILES, mode=0o755)
     yield File(_SETTINGS, json.dumps(watch_settings(cluster, node), indent=2) + "\n")
     yield File(_SCRIPT, (Path(__file__).parent / "programs/watch.py").read_text("utf-8"))
-    yield File(f"/etc/systemd/system/{UNIT}", _SERVICE, notifies=(daemon_reload(), restart_unit(UNIT)))
-    yield UnitState(UNIT, enabled=True, active=True)
+    yield from running_service(UNIT, _SERVICE)
 
 
 @dataclass(frozen=True, slots=True)

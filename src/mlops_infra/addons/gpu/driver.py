@@ -29,7 +29,7 @@ DRIVER = Driver(
 )
 
 _EARLIER_HOLDS = "/var/lib/mlops-infra/holds-before-gpu"
-# Earlier releases noted nothing. A host that they have set up has the plugin's settings, and its holds count as ours.
+# A host may have the plugin's settings without this note. Then all its holds count as ours.
 _IS_SET_UP = f"[ -e {_EARLIER_HOLDS} ] || [ -e {PLUGIN_SETTINGS} ]"
 _UNHELD = (
     "dpkg-query -W -f '${db:Status-Abbrev} ${binary:Package}\\n' | awk '$1 == \"ii\" { print $2 }' | "

@@ -13,8 +13,9 @@ from mlops_infra.phases.addon.capabilities import PackageSource
 from mlops_infra.phases.context import TEXTFILES, AptKey, PhaseContext
 from mlops_infra.phases.host.distribution import DistributionRepository
 from mlops_infra.phases.host.running_node import JOINED, OnRunningNode, addon_health
+from mlops_infra.phases.units import running_service
 from mlops_infra.render import to_yaml
-from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources import Directory, File, Packages, restart_unit
 
 __all__ = [
     "RESTART_PLUGIN",
@@ -100,8 +101,7 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
         found += [
             Directory(TEXTFILES, mode=0o755),
             File(_SCRIPT, Path(__file__).with_name("metrics.sh").read_text("utf-8"), mode=0o755, notifies=(restart,)),
-            File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
-            UnitState(_UNIT, enabled=True, active=True),
+            *running_service(_UNIT, _SERVICE),
         ]
     return tuple(found)
 

@@ -44,13 +44,8 @@ class GpuLabels:
     node: str
     declared: tuple[str, ...] = ()
 
-    @property
-    def id(self) -> str:
-        return "gpu-labels"
-
-    @property
-    def title(self) -> str:
-        return "GPU labels of the node"
+    id = "gpu-labels"
+    title = "GPU labels of the node"
 
     @property
     def node_probe(self) -> Command:
@@ -104,13 +99,8 @@ class StaleGpuLabels:
     def of(cls, cluster: Cluster) -> StaleGpuLabels:
         return cls(tuple((host.name, tuple(host.labels)) for host in cluster.nodes if not is_managed(host)))
 
-    @property
-    def id(self) -> str:
-        return "stale-gpu-labels"
-
-    @property
-    def title(self) -> str:
-        return "GPU labels of nodes"
+    id = "stale-gpu-labels"
+    title = "GPU labels of nodes"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({NODES})

@@ -11,9 +11,10 @@ from typing import Any, Literal
 
 from mlops_infra.addons.gpu.driver import DRIVER, PLUGIN_SETTINGS, TOOLKIT
 from mlops_infra.addons.gpu.host import RESTART_PLUGIN, is_managed, resource_of
-from mlops_infra.core import ApiList, Command, Facts, Package, Probe, Stat, System
+from mlops_infra.core import Command, Facts, Package, Probe, Stat, System
 from mlops_infra.core.foreign_work import GPU_PROCESSES
 from mlops_infra.kube.node import NODES
+from mlops_infra.kube.pod import PODS
 from mlops_infra.model.checks.gpu import oldest_toolkit
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
@@ -21,11 +22,10 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.foreign_work import foreign_work_of
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["PODS", "REPORT", "Fault", "GpuType", "driver_findings", "gpu_types", "probes_of", "status_line"]
+__all__ = ["REPORT", "Fault", "GpuType", "driver_findings", "gpu_types", "probes_of", "status_line"]
 
 _SCRIPT = Path(__file__).with_name("report.sh").read_text("utf-8")
 REPORT = Command("gpu", f"module_file={quote(DRIVER.module_file)}\n{_SCRIPT}", timeout=15)
-PODS = ApiList("pods", api_version="v1")
 _NEEDS_RESET = re.compile(r"NVRM: Xid \([^)]*\): (46|48|79|95|119|120|154)\b")
 _NO_NOUVEAU = "echo 'blacklist nouveau' >/etc/modprobe.d/no-nouveau.conf && update-initramfs -u"
 _HEADERS = "apt-get install -y --reinstall linux-headers-{}"

@@ -18,9 +18,10 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import secret
 from mlops_infra.phases.context import TEXTFILES
+from mlops_infra.phases.units import running_timer
 from mlops_infra.phases.x509 import expiry_of, names_of
 from mlops_infra.render import render
-from mlops_infra.resources import ApiObjects, File, UnitState, daemon_reload, kubectl_prelude
+from mlops_infra.resources import ApiObjects, File, kubectl_prelude
 
 __all__ = ["CERTIFICATE", "Issued", "authority", "wildcard_resources", "wildcard_script", "wildcard_timer"]
 
@@ -44,9 +45,7 @@ class Issued:
     authority: ApiObject
     script: str = field(repr=False)
 
-    @property
-    def id(self) -> str:
-        return "command:wildcard-certificate"
+    id = "command:wildcard-certificate"
 
     @property
     def title(self) -> str:
@@ -99,10 +98,6 @@ def wildcard_timer(cluster: Cluster) -> tuple[Resource, ...]:
     """An hourly timer for `wildcard_script`, on a master."""
     if cluster.ingress.domain is None or not cluster.pod_nodes:
         return ()
-    unit, reload = f"/etc/systemd/system/{_UNIT}", (daemon_reload(),)
-    return (
-        File(_SCRIPT, wildcard_script(cluster), mode=0o755),
-        File(f"{unit}.service", render("ingress/wildcard.service.j2", script=_SCRIPT), notifies=reload),
-        File(f"{unit}.timer", render("ingress/wildcard.timer.j2"), notifies=reload),
-        UnitState(f"{_UNIT}.timer", enabled=True, active=True),
-    )
+    service = render("ingress/wildcard.service.j2", script=_SCRIPT)
+    timer = render("ingress/wildcard.timer.j2")
+    return File(_SCRIPT, wildcard_script(cluster), mode=0o755), *running_timer(_UNIT, service, timer)

@@ -40,7 +40,7 @@ class Logging(RunsOnHosts, HasInputs, GuardsPlans, HasWebPages, IsMonitored):
         return addon_resources(TITLE, objects, inventory=NAME, before=before_store(cluster) if objects else ())
 
     def is_switched_off(self, cluster: Cluster) -> bool:
-        # An earlier platform has `none` without the key, and that must not delete the lines.
+        # A running platform may have `none` without the key, and that must not delete the lines.
         return not self.is_on(cluster) and "store" in cluster.logging.model_fields_set
 
     def components(self, parts: Iterable[str]) -> list[str]:

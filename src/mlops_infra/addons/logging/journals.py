@@ -9,13 +9,15 @@ from __future__ import annotations
 from urllib.parse import urlencode
 
 from mlops_infra.addons.logging.shared import WRITER, has_store
-from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId, bracketed
+from mlops_infra.core import Phase, Resource, bracketed
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.per_host import phase_on_hosts
+from mlops_infra.phases.units import running_service
 from mlops_infra.render import render
 from mlops_infra.render.writers import curl_config
-from mlops_infra.resources import File, Packages, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources import File, Packages, restart_unit
 
 __all__ = ["LOGIN", "STATE", "UNIT", "addresses_of", "journals_phase", "sender"]
 
@@ -34,11 +36,8 @@ def journals_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """On all hosts, load balancers included. Without a store it has no steps: its files are removed with the others
     that are no longer declared."""
     hosts = cluster.all_hosts if has_store(cluster) else ()
-    steps = tuple(
-        Step(NAME, host.name, _resources(cluster, host, context), needs=frozenset({StepId("hosts", host.name)}))
-        for host in hosts
-    )
-    return Phase(NAME, "Journals to the log store", steps, FailurePolicy(1.0))
+    resources = {host.name: _resources(cluster, host, context) for host in hosts}
+    return phase_on_hosts(NAME, "Journals to the log store", resources, needs="hosts")
 
 
 def addresses_of(cluster: Cluster, host: Host) -> tuple[str, ...]:
@@ -68,16 +67,10 @@ def sender(cluster: Cluster, host: Host) -> str:
 
 
 def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Resource, ...]:
-    restart = restart_unit(UNIT)
     return (
         Packages("journals", {"curl": None}),
         # curl reads it for each batch.
         File(LOGIN, curl_config(user=f"{WRITER}:{context.logging.writer.reveal()}"), mode=0o600, sensitive=True),
-        File(_SCRIPT, sender(cluster, host), mode=0o755, notifies=(restart,)),
-        File(
-            f"/etc/systemd/system/{UNIT}",
-            render("logging/journal.service.j2", script=_SCRIPT),
-            notifies=(daemon_reload(), restart),
-        ),
-        UnitState(UNIT, enabled=True, active=True),
+        File(_SCRIPT, sender(cluster, host), mode=0o755, notifies=(restart_unit(UNIT),)),
+        *running_service(UNIT, render("logging/journal.service.j2", script=_SCRIPT)),
     )

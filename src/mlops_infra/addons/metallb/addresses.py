@@ -22,7 +22,7 @@ from mlops_infra.common.waiting import attempts
 from mlops_infra.core import API, Command, Facts
 from mlops_infra.engine.failed_reads import failed_reads, require_reads, unread_error
 from mlops_infra.engine.run import Engine
-from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import REMOVED, changed_text, exact_text
 from mlops_infra.model.load import load_text
@@ -203,7 +203,8 @@ def _whole_state(api: Facts) -> MetallbState:
     """Raises InfraError if a part of it could not be read."""
     state = state_of(api)
     if not state.known:
-        raise _unknown()
+        remedy = "`mlops-infra status` shows which hosts respond; `mlops-infra up` installs the platform."
+        raise api_unreachable("which addresses are in use", remedy=remedy)
     require_reads(api, metallb_probes()[API], API)
     return state
 
@@ -319,10 +320,3 @@ def _macs(cluster: Cluster, replies: ArpReplies) -> Mapping[str, str]:
 
 def _within(address: str, ranges: Iterable[Range]) -> bool:
     return any(ipaddress.ip_address(address) in one for one in ranges)
-
-
-def _unknown() -> UnreachableError:
-    return api_unreachable(
-        "which addresses are in use",
-        remedy="`mlops-infra status` shows which hosts respond; `mlops-infra up` installs the platform.",
-    )

@@ -7,6 +7,7 @@ from ipaddress import ip_address
 from shlex import quote
 
 from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
+from mlops_infra.addons.metallb.state import WEBHOOK
 from mlops_infra.core import Absent, ApiObject
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, kubectl
 from mlops_infra.doctor.evidence.needs import workload_needs
@@ -28,9 +29,6 @@ from mlops_infra.phases.nodes import EXCLUDED
 __all__ = ["CHECKS"]
 
 METALLB_ENDPOINTS = ApiObject("v1", "Endpoints", "metallb-webhook-service", "metallb-system")
-METALLB_WEBHOOK = ApiObject(
-    "admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "metallb-webhook-configuration"
-)
 METALLB_POOL = ApiObject("metallb.io/v1beta1", "IPAddressPool", "default-pool", "metallb-system")
 _WAITS = timedelta(minutes=2)
 
@@ -116,7 +114,7 @@ def _metallb_speakers(view: View) -> Verdict:
     "metallb.webhook",
     Severity.WARNING,
     scope="cluster",
-    api=api_objects(METALLB_ENDPOINTS, METALLB_WEBHOOK, METALLB_CONTROLLER),
+    api=api_objects(METALLB_ENDPOINTS, WEBHOOK, METALLB_CONTROLLER),
     depends_on=("metallb.controller", "cni.flannel"),
 )
 @if_installed(METALLB_CONTROLLER, "MetalLB")
@@ -134,10 +132,10 @@ def _metallb_webhook(view: View) -> Verdict:
             "mlops-infra up",
             is_root_cause=True,
         )
-    if isinstance(view.api(METALLB_WEBHOOK), Absent):
+    if isinstance(view.api(WEBHOOK), Absent):
         return Finding(
             "MetalLB's webhook is not registered: changes of pools are not validated",
-            f"no ValidatingWebhookConfiguration {METALLB_WEBHOOK.name}",
+            f"no ValidatingWebhookConfiguration {WEBHOOK.name}",
             "it was deleted",
             "mlops-infra up",
             is_root_cause=True,

@@ -19,6 +19,7 @@ __all__ = [
     "ASSIGNMENTS",
     "POOLS",
     "SERVICES",
+    "WEBHOOK",
     "BalancedService",
     "MetallbState",
     "PoolState",
@@ -36,7 +37,7 @@ ADVERTISEMENTS = ApiList("l2advertisements.metallb.io")
 ANNOUNCED = ApiList("servicel2statuses.metallb.io")
 PODS = ApiList("pods", "app=metallb")
 WEBHOOK_PODS = ApiList("endpointslices.discovery.k8s.io", "kubernetes.io/service-name=metallb-webhook-service")
-WEBHOOK: Probe[Mapping[str, Any]] = ApiObject(
+WEBHOOK = ApiObject(
     "admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "metallb-webhook-configuration"
 )
 Item = Mapping[str, Any]

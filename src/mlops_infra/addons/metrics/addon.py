@@ -17,7 +17,7 @@ from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight.ports import KUBELET_PORT
 
-__all__ = ["ADDON", "metrics_objects", "metrics_phase"]
+__all__ = ["ADDON", "metrics_objects"]
 
 
 def metrics_objects(cluster: Cluster) -> tuple[Manifest, ...]:
@@ -47,5 +47,3 @@ ADDON = Metrics(
     switch=("metrics.enabled", "false"),
     logs={"metrics-server": "kube-system_metrics-server*/*"},
 )
-metrics_phase = ADDON.phase
-"""A released name."""

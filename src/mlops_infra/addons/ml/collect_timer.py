@@ -7,8 +7,9 @@ from shlex import join
 from mlops_infra.addons.ml.shared import NAMESPACE
 from mlops_infra.core import Resource
 from mlops_infra.phases.record import DIRECTORY
+from mlops_infra.phases.units import running_timer
 from mlops_infra.pod.contract.store_needs import QUERIES, Query
-from mlops_infra.resources import File, UnitState, daemon_reload, kubectl_prelude
+from mlops_infra.resources import File, kubectl_prelude
 
 __all__ = ["OUTCOME", "SCRIPT", "kubectl_arguments", "script_with_needs", "timer_resources"]
 
@@ -72,10 +73,4 @@ note "$status" "$said"
 printf '%s\\n' "$said"
 exit "$status"
 """
-    reload = (daemon_reload(),)
-    return (
-        File(SCRIPT, script, mode=0o755),
-        File(f"/etc/systemd/system/{_UNIT}.service", _SERVICE, notifies=reload),
-        File(f"/etc/systemd/system/{_UNIT}.timer", _TIMER, notifies=reload),
-        UnitState(f"{_UNIT}.timer", enabled=True, active=True),
-    )
+    return File(SCRIPT, script, mode=0o755), *running_timer(_UNIT, _SERVICE, _TIMER)

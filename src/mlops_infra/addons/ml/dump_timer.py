@@ -11,8 +11,9 @@ from mlops_infra.core import Resource, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.eviction import reserve_in_shell
 from mlops_infra.phases.backup import DIRECTORY, DUMP_RECIPIENTS, DUMP_SCRIPT
+from mlops_infra.phases.units import running_timer
 from mlops_infra.render import render
-from mlops_infra.resources import File, Packages, UnitState, daemon_reload, kubectl_prelude
+from mlops_infra.resources import File, Packages, kubectl_prelude
 
 __all__ = ["FAILURE", "LONGEST_DUMP", "TIMER_FILE", "UNIT", "dump_before_migration", "dump_resources", "dump_script"]
 
@@ -79,12 +80,9 @@ def dump_before_migration(cluster: Cluster) -> Shell:
 
 def dump_resources(cluster: Cluster, recipients: Sequence[str]) -> tuple[Resource, ...]:
     """For each master. `recipients`: the public keys for backups, the platform's own first."""
-    reload = (daemon_reload(),)
     return (
         Packages("ml-dumps", {"age": None}),
         File(DUMP_RECIPIENTS, "".join(f"{key}\n" for key in recipients), mode=0o644),
         File(DUMP_SCRIPT, f"#!/bin/sh\n# Written by mlops-infra.\n{dump_script(cluster)}", mode=0o755),
-        File(f"/etc/systemd/system/{UNIT}.service", _SERVICE, notifies=reload),
-        File(TIMER_FILE, _TIMER, notifies=reload),
-        UnitState(f"{UNIT}.timer", enabled=True, active=True),
+        *running_timer(UNIT, _SERVICE, _TIMER),
     )

@@ -127,7 +127,7 @@ def remove_logins(platform: Platform, grants: Iterable[Grant]) -> InfraError | N
 
 
 def keys_of_seaweedfs(admin: StoreAdmin) -> tuple[str, ...]:
-    """The users whose S3 keys were made by a release that had only SeaweedFS. Raises InfraError."""
+    """The users whose S3 keys lack the form that Garage asks for. Raises InfraError."""
     logins = map(Login.of, admin.items("secrets", "-l", LOGIN_LABEL))
     return tuple(sorted({one.person for one in logins if one.opens_s3 and not one.access_key.startswith("GK")}))
 

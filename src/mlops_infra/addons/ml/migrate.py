@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import time
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -22,6 +22,7 @@ from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
 from mlops_infra.app.outage.situation import look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, refuse_problems
+from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
@@ -238,7 +239,7 @@ def _copy(admin: StoreAdmin, person: Person, pod: str) -> None:
     admin.delete("pod", COPIER)
     admin.run(f"printf %s {quote(pod)} | kubectl -n {NAMESPACE} create -f -")
     shown, lost = "", 0
-    while True:
+    for _ in attempts(math.inf, _PAUSE):
         try:
             phase, log = _look(admin)
             lost = 0
@@ -254,7 +255,6 @@ def _copy(admin: StoreAdmin, person: Person, pod: str) -> None:
             raise admin.error(log)
         if (line := log.strip().rpartition("\n")[2].rpartition("NOTICE:")[2].strip()) not in ("", shown):
             person.note(f"  {(shown := line)}")
-        time.sleep(_PAUSE)
 
 
 def _look(admin: StoreAdmin) -> tuple[str, str]:

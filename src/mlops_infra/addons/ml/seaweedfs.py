@@ -85,7 +85,7 @@ def _identities(stores: Stores) -> list[Manifest]:
         logins = [{"accessKey": id_, "secretKey": key} for id_, key in keys]
         return {"name": name, "credentials": logins, "actions": actions}
 
-    # The services of earlier releases use the id `platform` until they are restarted.
+    # A running service may have the id `platform` until it is restarted.
     made = [identity("platform", ["Admin"], stores.key(), ("platform", stores.key()[1]))]
     rights = ("Read", "List", "Write")
     return made + [identity(one, [f"{right}:{one}" for right in rights], stores.key(one)) for one in OWN_BUCKETS]

@@ -113,7 +113,7 @@ def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
 
 def _stored(stores: Stores) -> Iterator[Manifest]:
     ml = stores.cluster.ml
-    # Earlier releases would put SeaweedFS back, or the replaced logins of served models.
+    # It stops an `up` that knows neither Garage nor salts, which would put SeaweedFS or the replaced logins back.
     if {GARAGE, SINGLE_GARAGE} & set(stores.cluster.ml_stores) or ml.running.salts:
         yield namespace(GUARD_NAMESPACE)
     yield from stores.secrets()

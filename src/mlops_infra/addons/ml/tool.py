@@ -10,14 +10,16 @@ from mlops_infra.addons.ml.dump_timer import dump_resources
 from mlops_infra.addons.ml.registry import node_file
 from mlops_infra.addons.ml.seaweedfs import replication
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump, instances_of
-from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
+from mlops_infra.core import Phase, Resource
 from mlops_infra.kube.objects import selector_text
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.per_host import phase_on_hosts
+from mlops_infra.phases.units import running_timer
 from mlops_infra.render import render
-from mlops_infra.resources import File, UnitState, daemon_reload, kubectl_prelude
+from mlops_infra.resources import File, kubectl_prelude
 
 __all__ = ["LOGINS_SCRIPT", "LOGIN_LABEL", "PHASE", "hosts_phase", "tool"]
 
@@ -54,12 +56,9 @@ def _node_selector(cluster: Cluster, store: str) -> str:
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """Nodes learn the registry. Masters get timers that dump the database, and delete expired logins and packs."""
     stores = Stores(cluster, context)
-    steps = tuple(
-        Step(PHASE, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
-        for host in (cluster.nodes if cluster.ml.has_stores and cluster.pod_nodes else ())
-        if (resources := _resources(stores, host))
-    )
-    return Phase(PHASE, "ML services on hosts", steps, FailurePolicy(1.0))
+    hosts = cluster.nodes if cluster.ml.has_stores and cluster.pod_nodes else ()
+    resources = {host.name: own for host in hosts if (own := _resources(stores, host))}
+    return phase_on_hosts(PHASE, "ML services on hosts", resources, needs="runtime")
 
 
 def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
@@ -67,13 +66,11 @@ def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
     pulls = (node_file(stores),) if cluster.ml.registry else ()
     if host not in cluster.hosts.masters:
         return pulls
-    script, unit, reload = LOGINS_SCRIPT, f"/etc/systemd/system/{_UNIT}", (daemon_reload(),)
+    script = f"#!/bin/sh\n# Written by mlops-infra.\n{kubectl_prelude()}{tool(cluster, 'logins')}"
     return (
         *pulls,
         *(timer_resources() if cluster.workbench.enabled else ()),
         *(dump_resources(cluster, stores.context.backup.recipients) if cluster.dumps_ml_database else ()),
-        File(script, f"#!/bin/sh\n# Written by mlops-infra.\n{kubectl_prelude()}{tool(cluster, 'logins')}", mode=0o755),
-        File(f"{unit}.service", render("ml/logins.service.j2", script=script), notifies=reload),
-        File(f"{unit}.timer", render("ml/logins.timer.j2"), notifies=reload),
-        UnitState(f"{_UNIT}.timer", enabled=True, active=True),
+        File(LOGINS_SCRIPT, script, mode=0o755),
+        *running_timer(_UNIT, render("ml/logins.service.j2", script=LOGINS_SCRIPT), render("ml/logins.timer.j2")),
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from mlops_infra.core import Handler, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import TEXTFILES
+from mlops_infra.phases.units import no_timer, running_timer
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload, restart_unit
 
@@ -36,22 +37,12 @@ def no_balancer_exporter() -> Resource:
 
 def master_exporter(cluster: Cluster) -> tuple[Resource, ...]:
     """An hourly timer on a master that writes the expiry of certificates. Removed when monitoring is disabled."""
-    service, timer = (f"/etc/systemd/system/{_CERTIFICATES}.{kind}" for kind in ("service", "timer"))
     if not cluster.has_monitoring:
-        return (
-            Missing(timer, notifies=(daemon_reload(),)),
-            Missing(service, notifies=(daemon_reload(),)),
-            Missing(_CERTIFICATES_SCRIPT),
-        )
+        return *no_timer(_CERTIFICATES), Missing(_CERTIFICATES_SCRIPT)
+    service = render("monitoring/certificates.service.j2", script=_CERTIFICATES_SCRIPT)
     return (
         # Readable because node-exporter does not run as root.
         Directory(TEXTFILES, mode=0o755),
         File(_CERTIFICATES_SCRIPT, render("monitoring/certificates.sh.j2", directory=TEXTFILES), mode=0o755),
-        File(
-            service,
-            render("monitoring/certificates.service.j2", script=_CERTIFICATES_SCRIPT),
-            notifies=(daemon_reload(),),
-        ),
-        File(timer, render("monitoring/certificates.timer.j2"), notifies=(daemon_reload(),)),
-        UnitState(f"{_CERTIFICATES}.timer", enabled=True, active=True),
+        *running_timer(_CERTIFICATES, service, render("monitoring/certificates.timer.j2")),
     )

@@ -22,13 +22,8 @@ class LoadedRules:
 
     groups: Mapping[str, tuple[str, ...]] = field(hash=False)
 
-    @property
-    def id(self) -> str:
-        return "ready:own-rules"
-
-    @property
-    def title(self) -> str:
-        return "Prometheus has your rule groups"
+    id = "ready:own-rules"
+    title = "Prometheus has your rule groups"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({self._probe})

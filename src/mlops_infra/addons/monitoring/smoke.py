@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import base64
 from functools import partial
-from typing import Any
 from urllib.parse import quote as url_quote
 
 from mlops_infra.addons.monitoring.login import asking_prelude
-from mlops_infra.addons.monitoring.queries import ACTIVE_TARGETS, active_targets
+from mlops_infra.addons.monitoring.queries import ACTIVE_TARGETS, active_targets, samples
 from mlops_infra.app.smoke.addons import Smoke
 from mlops_infra.app.smoke.full_checks import json_or, parse_output
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
@@ -62,9 +61,9 @@ def check_scraped(metrics: Output, *, is_served: bool) -> SmokeCheck:
     if answer is None or not is_served:
         why = "there is no Prometheus (`monitoring.enabled`)" if answer is None else "the ML service did not start"
         return SmokeCheck("ml-scraped", title, Result.SKIPPED, details=_why(metrics, why))
-    value = _value(answer)
-    if value is not None and value > 0:
-        return SmokeCheck("ml-scraped", title, Result.OK, "Prometheus", f"{value:.0f} requests counted")
+    series = samples(json_or(answer[1], None)) if answer[0] == 0 else None
+    if series and series[0].value > 0:
+        return SmokeCheck("ml-scraped", title, Result.OK, "Prometheus", f"{series[0].value:.0f} requests counted")
     cause = "Prometheus finds annotated pods once per interval; its job `pods` may not reach them."
     return failed("ml-scraped", title, _shown(answer), cause, "check Status → Targets in Prometheus")
 
@@ -116,20 +115,6 @@ def _answer(metrics: Output, kind: str) -> tuple[int, str] | None:
 def _why(metrics: Output, otherwise: str) -> str:
     lost = metrics.get("lost")
     return f"the master does not respond: {lost[-1]}" if lost else otherwise
-
-
-def _series(answer: tuple[int, str]) -> list[dict[str, Any]] | None:
-    """The result of an instant query; None where there is none."""
-    content = json_or(answer[1], {}) if answer[0] == 0 else {}
-    if not isinstance(content, dict) or content.get("status") != "success":
-        return None
-    found = content.get("data", {}).get("result")
-    return found if isinstance(found, list) else None
-
-
-def _value(answer: tuple[int, str]) -> float | None:
-    series = _series(answer)
-    return float(series[0]["value"][1]) if series else None
 
 
 def _shown(answer: tuple[int, str]) -> str:

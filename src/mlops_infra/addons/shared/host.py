@@ -14,8 +14,10 @@ from mlops_infra.phases.addon.objects import digest
 from mlops_infra.phases.addon.team_volumes import MEMBER, NFS_CLIENT
 from mlops_infra.phases.context import TEXTFILES, PhaseContext
 from mlops_infra.phases.passes.waits import READY
+from mlops_infra.phases.per_host import phase_on_hosts
+from mlops_infra.phases.units import running_service
 from mlops_infra.render import render
-from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources import Directory, File, Packages
 
 __all__ = ["hosts_phase", "ready_phase"]
 
@@ -44,17 +46,9 @@ _PATIENCE = 40
 
 
 def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:
-    steps = tuple(
-        Step(
-            _HOSTS,
-            host.name,
-            tuple(_service(cluster, shared, host.name)),
-            needs=frozenset({StepId("hosts", host.name)}),
-        )
-        for host in cluster.pod_nodes
-        if (shared := cluster.ml.shared)
-    )
-    return Phase(_HOSTS, "Shared folder on nodes", steps, FailurePolicy(1.0))
+    shared = cluster.ml.shared
+    resources = {host.name: _service(cluster, shared, host.name) for host in cluster.pod_nodes if shared}
+    return phase_on_hosts(_HOSTS, "Shared folder on nodes", resources, needs="hosts")
 
 
 def ready_phase(cluster: Cluster, _: PhaseContext) -> Phase:
@@ -81,9 +75,7 @@ def _service(cluster: Cluster, shared: Shared, node: str) -> Iterator[Resource]:
     if cluster.has_monitoring:
         yield Directory(TEXTFILES, mode=0o755)
     yield File(_SCRIPT, script, mode=0o755)
-    unit = _SERVICE.format(source=shared.source, script=_SCRIPT)
-    yield File(f"/etc/systemd/system/{UNIT}", unit, notifies=(daemon_reload(), restart_unit(UNIT)))
-    yield UnitState(UNIT, enabled=True, active=True)
+    yield from running_service(UNIT, _SERVICE.format(source=shared.source, script=_SCRIPT))
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from mlops_infra.addons.workbench.memory_kills import memory_kills_service
 from mlops_infra.addons.workbench.needed_images import image_pins
-from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
+from mlops_infra.core import Phase, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.per_host import phase_on_hosts
+from mlops_infra.phases.units import running_service
 from mlops_infra.render import plain_templates
-from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources import Directory, File, Packages, restart_unit
 
 __all__ = ["HOSTS_PHASE", "REPORTS", "TOOLS", "hosts_phase"]
 
@@ -37,12 +39,9 @@ WantedBy=multi-user.target
 
 
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    name, nodes = HOSTS_PHASE, cluster.pod_nodes if cluster.workbench.enabled else ()
-    steps = (
-        Step(name, one.name, _resources(cluster, context, one), needs=frozenset({StepId("hosts", one.name)}))
-        for one in nodes
-    )
-    return Phase(name, "Workbench on nodes", tuple(steps), FailurePolicy(1.0))
+    nodes = cluster.pod_nodes if cluster.workbench.enabled else ()
+    resources = {node.name: _resources(cluster, context, node) for node in nodes}
+    return phase_on_hosts(HOSTS_PHASE, "Workbench on nodes", resources, needs="hosts")
 
 
 def _resources(cluster: Cluster, context: PhaseContext, host: Host) -> tuple[Resource, ...]:
@@ -56,8 +55,7 @@ def _resources(cluster: Cluster, context: PhaseContext, host: Host) -> tuple[Res
         Directory(REPORTS, 0o777),
         Packages("rsync", {"rsync": None}, notifies=(restart,)),
         *(File(f"{_SCRIPTS}/{name}", text, mode=0o755, notifies=(restart,)) for name, text in scripts.items()),
-        File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
-        UnitState(_UNIT, enabled=True, active=True),
+        *running_service(_UNIT, _SERVICE),
         *image_pins(cluster, context, host, f"{REPORTS}/images"),
         *memory_kills_service(cluster),
     )

@@ -5,9 +5,10 @@ from __future__ import annotations
 from mlops_infra.core import Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.kubelet_flags import kubelet_root
+from mlops_infra.phases.units import running_service
 from mlops_infra.pod.contract.names import KILLS_VOLUME
 from mlops_infra.render import render
-from mlops_infra.resources import File, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources import File, restart_unit
 
 __all__ = ["memory_kills_script", "memory_kills_service"]
 
@@ -37,10 +38,5 @@ def memory_kills_script(root: str) -> str:
 
 
 def memory_kills_service(cluster: Cluster) -> tuple[Resource, ...]:
-    restart = restart_unit(_UNIT)
     script = memory_kills_script(kubelet_root(cluster))
-    return (
-        File(_SCRIPT, script, mode=0o755, notifies=(restart,)),
-        File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
-        UnitState(_UNIT, enabled=True, active=True),
-    )
+    return File(_SCRIPT, script, mode=0o755, notifies=(restart_unit(_UNIT),)), *running_service(_UNIT, _SERVICE)

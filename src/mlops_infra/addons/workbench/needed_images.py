@@ -8,8 +8,9 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.units import running_timer
 from mlops_infra.render import render
-from mlops_infra.resources import File, UnitState, daemon_reload
+from mlops_infra.resources import File
 
 __all__ = ["image_pins"]
 
@@ -51,9 +52,4 @@ def image_pins(cluster: Cluster, context: PhaseContext, host: Host, listed: str)
     images |= {f"{image}@{digest}" for image, digest in context.image_digests.items() if image in images}
     names = sorted({ImageName.of(image).pulled for image in images})
     script = render("workbench/keep-images.sh.j2", images=names, listed=listed)
-    return (
-        File(_SCRIPT, script, mode=0o755),
-        File(f"/etc/systemd/system/{_UNIT}.service", _SERVICE, notifies=(daemon_reload(),)),
-        File(f"/etc/systemd/system/{_UNIT}.timer", _TIMER, notifies=(daemon_reload(),)),
-        UnitState(f"{_UNIT}.timer", enabled=True, active=True),
-    )
+    return File(_SCRIPT, script, mode=0o755), *running_timer(_UNIT, _SERVICE, _TIMER)

@@ -193,7 +193,7 @@ def check_families(cluster: Cluster, ranges: list[KeyedRange]) -> Iterator[Confi
 
 
 def _ipv6_alone(cluster: Cluster, *, has_ranges: bool) -> ConfigFinding:
-    """Earlier releases accepted it with networks of IPv6. An adopted cluster has a pod network of its own."""
+    """A running platform may have networks of IPv6. An adopted cluster has a pod network of its own."""
     key = "internal_address" if cluster.hosts.masters[0].internal_address else "address"
     return ConfigFinding(
         ("hosts", "masters", 0, key),

@@ -112,7 +112,7 @@ class Releases:
     together: Mapping[str, Mapping[str, str]]
     """Versions of other components that follow Kubernetes, by the minor release from which they are used."""
     earlier_defaults: Mapping[str, str]
-    """The versions that releases 0.3 to 0.5 installed for a file that names none."""
+    """The versions of a platform whose file names none, and whose record has no values."""
     etcd: Mapping[str, str]
     """Images of etcd that replace kubeadm's own, by the minor release of Kubernetes from which they are used."""
     companions: Mapping[str, Companions]

@@ -25,7 +25,7 @@ for folder in {RUN_FOLDERS}/* {CACHE}/*/unsaved; do
 done
 """
 FOLDERS = Command("run-folders", _LIST_MARKS, timeout=20)
-"""The pods of release 0.4 leave their files in `unsaved`."""
+"""A node may also have files of runs in the folder `unsaved` of a team's cache."""
 _ORIGIN = re.compile(r".*?/(?:\.runs/([\w-]+)|([\w-]+)/unsaved)/(\w[\w.-]*)/origin\.json")
 SAVE_THEM = "`mlops ps` shows their team why they wait, and how to free room or to give them up"
 

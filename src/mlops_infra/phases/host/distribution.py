@@ -155,15 +155,7 @@ class DistributionRepository:
     def on(self, system: SystemFact) -> AptRepository:
         """The repository with the address that it has on such a host."""
         names = {"os": system.os_id, "codename": system.codename, "arch": _DEBIAN_ARCH.get(system.arch, system.arch)}
-        return AptRepository(
-            self.name,
-            self.uri.format_map(names),
-            self.key,
-            self.suites.format_map(names),
-            self.components,
-            replaces=self.replaces,
-            index=self.index,
-        )
+        return replace(self._general, uri=self.uri.format_map(names), suites=self.suites.format_map(names))
 
 
 def kubernetes_repository(minor: str, key: bytes) -> DistributionRepository:

@@ -7,13 +7,11 @@ apply to such a host. All versions from 1.7 on read the same config.toml.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
-from typing import Any
 
-from mlops_infra.core import Change, Facts, Package, Probe
-from mlops_infra.resources import Wrapper
+from mlops_infra.core import Facts, Package, Resource
+from mlops_infra.phases.host.only_where import OnlyWhere
 
-__all__ = ["DISTRIBUTION_CONTAINERD", "UnlessDistributionContainerd", "distribution_containerd"]
+__all__ = ["DISTRIBUTION_CONTAINERD", "distribution_containerd", "unless_distribution_containerd"]
 
 DISTRIBUTION_CONTAINERD = (Package("containerd"), Package("containerd-stable"))
 """Ubuntu 26.04 offers both."""
@@ -29,14 +27,6 @@ def distribution_containerd(facts: Facts) -> str:
     return ""
 
 
-@dataclass(frozen=True, slots=True)
-class UnlessDistributionContainerd(Wrapper):
-    """A resource that a host with the distribution's containerd does not get."""
-
-    def probes(self) -> frozenset[Probe[Any]]:
-        return self.resource.probes().union(DISTRIBUTION_CONTAINERD)
-
-    def diff(self, facts: Facts) -> Change | None:
-        if distribution_containerd(facts):
-            return None
-        return self.resource.diff(facts)
+def unless_distribution_containerd(resource: Resource) -> Resource:
+    """Limits a resource to the hosts without the distribution's containerd."""
+    return OnlyWhere(resource, DISTRIBUTION_CONTAINERD, lambda facts: not distribution_containerd(facts))

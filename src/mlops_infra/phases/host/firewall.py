@@ -7,7 +7,6 @@ kept. Only kept rules are loaded at the next boot.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
@@ -32,8 +31,10 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall_rules import rules
+from mlops_infra.phases.per_host import phase_on_hosts
 from mlops_infra.render import render
 from mlops_infra.resources import File, Missing, Packages, UnitState, daemon_reload, restart_unit
+from mlops_infra.resources.text import digest
 
 __all__ = ["KeptRules", "TrialRules", "firewall_kept_phase", "firewall_phase", "firewall_steps"]
 
@@ -56,16 +57,8 @@ _STATE = Command("firewall", f"[ -x {_SCRIPT} ] || exit 3\nexec {_SCRIPT} state\
 
 def firewall_phase(cluster: Cluster, _: PhaseContext) -> Phase:
     """Loads the rules before a host joins, so that it is never open. Removes them where the firewall is declined."""
-    steps = tuple(
-        Step(
-            NAME,
-            host.name,
-            _resources(cluster, host) if cluster.security.has_firewall else _absent(),
-            needs=frozenset({StepId("hosts", host.name)}),
-        )
-        for host in cluster.all_hosts
-    )
-    return Phase(NAME, "Firewall", steps, FailurePolicy(0.5))
+    resources = {host.name: _resources(cluster, host) for host in cluster.all_hosts}
+    return phase_on_hosts(NAME, "Firewall", resources, needs="hosts", tolerated_share=0.5)
 
 
 def firewall_kept_phase(cluster: Cluster, _: PhaseContext) -> Phase:
@@ -97,20 +90,15 @@ class TrialRules:
 
     text: str = field(repr=False)
 
-    @property
-    def id(self) -> str:
-        return "firewall:rules"
-
-    @property
-    def title(self) -> str:
-        return "firewall rules"
+    id = "firewall:rules"
+    title = "firewall rules"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({_STATE})
 
     def diff(self, facts: Facts) -> Change | None:
         state = _state(facts)
-        wanted = _digest(self.text)
+        wanted = digest(self.text.encode())
         if (
             state.get("loaded") == "yes"
             and wanted in (state.get("kept"), state.get("trial"))
@@ -130,13 +118,8 @@ class KeptRules:
 
     text: str = field(repr=False)
 
-    @property
-    def id(self) -> str:
-        return "firewall:kept"
-
-    @property
-    def title(self) -> str:
-        return "firewall rules kept"
+    id = "firewall:kept"
+    title = "firewall rules kept"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({_STATE})
@@ -144,13 +127,15 @@ class KeptRules:
     def diff(self, facts: Facts) -> Change | None:
         state = _state(facts)
         loaded = state.get("loaded") == "yes" and not state.get("outside")
-        if loaded and state.get("kept") == _digest(self.text) and not state.get("trial"):
+        if loaded and state.get("kept") == digest(self.text.encode()) and not state.get("trial"):
             return None
         keep = Shell("keep the rules: a new connection succeeded", f"{_SCRIPT} keep\n", 30)
         return Change(self.id, self.title, Kind.RUN, "after a new connection to the host", (keep,))
 
 
 def _resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
+    if not cluster.security.has_firewall:
+        return _absent()
     is_strict = cluster.security.has_strict_firewall
     script = render(
         "firewall/firewall.sh.j2",
@@ -217,7 +202,3 @@ def _reason(state: dict[str, str], wanted: str) -> str:
     if state.get("loaded") != "yes":
         return "the table in the kernel was changed or deleted"
     return f"{state['outside']}, your address, is not allowed" if state.get("outside") else "not kept yet"
-
-
-def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()

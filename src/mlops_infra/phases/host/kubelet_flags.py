@@ -50,13 +50,8 @@ class KubeletFlags:
     of_join: Mapping[str, str] = field(default_factory=dict, hash=False)
     """More flags that a joining node gets. They are written only into a file that has lost its content."""
 
-    @property
-    def id(self) -> str:
-        return "kubelet-flags"
-
-    @property
-    def title(self) -> str:
-        return "flags of the kubelet"
+    id = "kubelet-flags"
+    title = "flags of the kubelet"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({FLAGS_FILE, JOINED, DECLARED, System()})

@@ -7,34 +7,26 @@ from typing import Any
 
 from mlops_infra.core import Change, Facts, Probe, ReadText, Shell
 from mlops_infra.render import render
-from mlops_infra.resources import HostsEntries
+from mlops_infra.resources import HostsEntries, Wrapper
 
 __all__ = ["EndpointEntry"]
 
 
 @dataclass(frozen=True, slots=True)
-class EndpointEntry:
+class EndpointEntry(Wrapper):
     """A new load balancer is set up at the same time as this entry is changed. If that fails, the node must keep the
     address that works."""
 
-    entry: HostsEntries
+    resource: HostsEntries
     name: str
     address: str
     port: int
 
-    @property
-    def id(self) -> str:
-        return self.entry.id
-
-    @property
-    def title(self) -> str:
-        return self.entry.title
-
     def probes(self) -> frozenset[Probe[Any]]:
-        return self.entry.probes()
+        return self.resource.probes()
 
     def diff(self, facts: Facts) -> Change | None:
-        change = self.entry.diff(facts)
+        change = self.resource.diff(facts)
         before = self._present_address(facts)
         if change is None or before is None or before == self.address:
             return change
@@ -43,7 +35,7 @@ class EndpointEntry:
         return replace(change, actions=(wait, *change.actions))
 
     def _present_address(self, facts: Facts) -> str | None:
-        for line in (facts.value(ReadText(self.entry.path)) or "").splitlines():
+        for line in (facts.value(ReadText(self.resource.path)) or "").splitlines():
             words = line.partition("#")[0].split()
             if self.name in words[1:]:
                 return words[0]

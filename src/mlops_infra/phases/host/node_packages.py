@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.distribution import time_service
 
-__all__ = ["containerd_packages", "kubernetes_packages", "later_packages"]
+__all__ = ["Globs", "containerd_packages", "kubernetes_packages", "later_packages"]
 
 Globs = Mapping[str, str | None]
 

@@ -14,13 +14,13 @@ __all__ = ["OnlyWhere"]
 
 @dataclass(frozen=True, slots=True)
 class OnlyWhere(Wrapper):
-    """`holds` gets the answer to `probe`, None where there is none, and says whether the host has the resource."""
+    """`holds` reads the answers to `asked`, and says whether the host has the resource."""
 
-    probe: Probe[Any]
-    holds: Callable[[Any], bool] = field(repr=False)
+    asked: tuple[Probe[Any], ...]
+    holds: Callable[[Facts], bool] = field(repr=False)
 
     def probes(self) -> frozenset[Probe[Any]]:
-        return self.resource.probes() | {self.probe}
+        return self.resource.probes().union(self.asked)
 
     def diff(self, facts: Facts) -> Change | None:
-        return self.resource.diff(facts) if self.holds(facts.value(self.probe)) else None
+        return self.resource.diff(facts) if self.holds(facts) else None

@@ -71,13 +71,8 @@ class NodeHealth:
     check: Handler = field(repr=False)
     unproved: Stat = UNPROVED
 
-    @property
-    def id(self) -> str:
-        return "node-health"
-
-    @property
-    def title(self) -> str:
-        return "node health after the restart"
+    id = "node-health"
+    title = "node health after the restart"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({JOINED, self.unproved}).union(*(r.probes() for r in self.changes))

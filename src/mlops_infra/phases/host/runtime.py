@@ -27,7 +27,7 @@ from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.declared import declared_file
-from mlops_infra.phases.host.distribution_containerd import UnlessDistributionContainerd
+from mlops_infra.phases.host.distribution_containerd import unless_distribution_containerd
 from mlops_infra.phases.host.kubelet_flags import KubeletFlags, kubelet_flags
 from mlops_infra.phases.host.node_packages import containerd_packages, kubernetes_packages
 from mlops_infra.phases.host.proxy import proxy_environment
@@ -53,7 +53,6 @@ from mlops_infra.resources import (
 __all__ = ["CRI", "containerd_config", "hosts_toml", "registry_file", "runtime_phase"]
 
 NAME = "runtime"
-_JOINED = "/etc/kubernetes/kubelet.conf"
 CRI = "io.containerd.grpc.v1.cri"
 
 _CHECK_CONFIG = "containerd --config {} config dump >/dev/null"
@@ -65,13 +64,11 @@ _HEADER = "# Written by mlops-infra, whole. Add to it by `containerd.config` in 
 class PodResolvConf:
     """The link at RESOLV_CONF: to systemd-resolved's list of real servers where it runs, else to /etc/resolv.conf."""
 
+    title = "resolv.conf for pods"
+
     @property
     def id(self) -> str:
         return f"symlink:{RESOLV_CONF}"
-
-    @property
-    def title(self) -> str:
-        return "resolv.conf for pods"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({Stat(RESOLVED), Stat(RESOLV_CONF), ReadLink(RESOLV_CONF)})
@@ -138,7 +135,7 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
         "/etc/containerd/config.toml", containerd_config(cluster, host), check=_CHECK_CONFIG, notifies=(restart,)
     )
     # Packages are held: an unattended upgrade of them has taken API servers down.
-    containerd = UnlessDistributionContainerd(
+    containerd = unless_distribution_containerd(
         Packages("containerd", containerd_packages(cluster), hold=True, notifies=(restart,))
     )
     kubernetes = Packages("kubernetes", kubernetes_packages(cluster), hold=True, notifies=(restart_kubelet(),))

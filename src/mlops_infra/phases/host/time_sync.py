@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any
-
-from mlops_infra.core import Change, Facts, Package, Probe, Resource
+from mlops_infra.core import Package, Resource
 from mlops_infra.model.sections.host_settings import HostSettings
 from mlops_infra.phases.host.distribution import TIME_SERVICES, time_service
-from mlops_infra.resources import File, Packages, UnitState, Wrapper, restart_unit
+from mlops_infra.phases.host.only_where import OnlyWhere
+from mlops_infra.resources import File, Packages, UnitState, restart_unit
 
 __all__ = ["time_resources"]
 
@@ -21,24 +19,20 @@ def time_resources(settings: HostSettings) -> tuple[Resource, ...]:
     package, _ = time_service(kind)
     if kind == "auto":
         return (
-            *(_WhereUsed(one, package) for one in (Packages("time", {package: None}), *_service("timesyncd", servers))),
-            *(_WhereUsed(one, "chrony") for one in _service("chrony", servers)),
+            *(
+                _where_used(one, package)
+                for one in (Packages("time", {package: None}), *_service("timesyncd", servers))
+            ),
+            *(_where_used(one, "chrony") for one in _service("chrony", servers)),
         )
     others = tuple(name for name in TIME_SERVICES if name != package)
     return (Packages("time", {package: None}, remove=others), *_service(kind, servers, settings.chrony_options))
 
 
-@dataclass(frozen=True, slots=True)
-class _WhereUsed(Wrapper):
-    """A resource of the hosts on which `time_sync: auto` means this package."""
-
-    package: str
-
-    def probes(self) -> frozenset[Probe[Any]]:
-        return self.resource.probes() | {Package(name) for name in TIME_SERVICES}
-
-    def diff(self, facts: Facts) -> Change | None:
-        return self.resource.diff(facts) if time_service("auto", facts)[0] == self.package else None
+def _where_used(resource: Resource, package: str) -> Resource:
+    """Limits a resource to the hosts on which `time_sync: auto` means this package."""
+    packages = tuple(map(Package, TIME_SERVICES))
+    return OnlyWhere(resource, packages, lambda facts: time_service("auto", facts)[0] == package)
 
 
 def _service(kind: str, servers: tuple[str, ...], chrony_options: str = "") -> tuple[Resource, ...]:

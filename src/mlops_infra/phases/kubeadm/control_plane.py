@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, StepId
+from mlops_infra.core import API, Facts, FailurePolicy, Phase, Resource, Stat, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
@@ -17,6 +17,7 @@ from mlops_infra.phases.kubeadm.defaults import DEFAULT_PATHS
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.phases.kubeadm.manifests import ARGUMENT_KEYS
 from mlops_infra.phases.kubeadm.renewal import renewal_resources
+from mlops_infra.phases.per_host import phase_on_hosts
 from mlops_infra.resources import Directory
 
 __all__ = ["control_plane_phase", "masters_phase"]
@@ -27,11 +28,8 @@ MASTERS = "masters"
 
 def masters_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """Files of ours on masters. A separate phase, so that no join waits for those of another master."""
-    steps = tuple(
-        Step(MASTERS, host.name, _resources(cluster, host, context), needs=frozenset({StepId("runtime", host.name)}))
-        for host in cluster.hosts.masters
-    )
-    return Phase(MASTERS, "Files on masters", steps, FailurePolicy(0.5))
+    resources = {host.name: _resources(cluster, host, context) for host in cluster.hosts.masters}
+    return phase_on_hosts(MASTERS, "Files on masters", resources, needs="runtime", tolerated_share=0.5)
 
 
 def control_plane_phase(cluster: Cluster, context: PhaseContext) -> Phase:
@@ -93,9 +91,14 @@ def _join_step(cluster: Cluster, host: Host, seed: str, previous: str) -> Step:
 def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Resource, ...]:
     # Owned by root and not by an etcd user, because kubeadm runs etcd as root (CIS 1.1.11 wants mode 0700).
     data = Directory("/var/lib/etcd", mode=0o700)
+
+    def is_no_link(facts: Facts) -> bool:
+        found = facts.value(Stat(data.path))
+        return found is None or found.kind != "symlink"
+
     return (
         # A link to another disk stays: a directory in its place would hide etcd's data.
-        *kept(host, (OnlyWhere(data, Stat(data.path), lambda found: found is None or found.kind != "symlink"),)),
+        *kept(host, (OnlyWhere(data, (Stat(data.path),), is_no_link),)),
         *approver_resources(cluster),
         *renewal_resources(cluster, host),
         *added_to("masters", cluster, context),

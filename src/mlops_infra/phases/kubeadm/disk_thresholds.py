@@ -34,13 +34,11 @@ class DiskThresholds:
 
     cluster: Cluster = field(repr=False, hash=False)
 
+    title = "the kubelet's thresholds for disks"
+
     @property
     def id(self) -> str:
         return self._file("").id
-
-    @property
-    def title(self) -> str:
-        return "the kubelet's thresholds for disks"
 
     @property
     def files(self) -> tuple[File, ...]:
@@ -89,7 +87,7 @@ def disk_settings(cluster: Cluster, sizes: dict[str, int]) -> dict[str, Any]:
 
 
 def _has_usual_image_collection(cluster: Cluster) -> bool:
-    """Whether cluster.yaml has no percentages for it, or those that `init` used to write."""
+    """Whether cluster.yaml has no percentages for it, or 70 and 60, which a generated file may have."""
     if any(flag.startswith("image-gc-") for flag in cluster.kubelet.extra_args):
         return False
     return (cluster.kubelet.config.get(_HIGH), cluster.kubelet.config.get(_LOW)) in ((None, None), (70, 60))

@@ -37,13 +37,8 @@ class EncryptedSecrets:
 
     servers: tuple[str, ...]
 
-    @property
-    def id(self) -> str:
-        return "encrypted-secrets"
-
-    @property
-    def title(self) -> str:
-        return "encryption of existing Secrets"
+    id = "encrypted-secrets"
+    title = "encryption of existing Secrets"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({_RECORD})

@@ -66,13 +66,8 @@ class ManagerPolicies:
     settings: Resource
     flags: Resource
 
-    @property
-    def id(self) -> str:
-        return MANAGERS
-
-    @property
-    def title(self) -> str:
-        return "policies of the kubelet's managers"
+    id = MANAGERS
+    title = "policies of the kubelet's managers"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return self.settings.probes() | self.flags.probes() | {REFUSAL, JOINED}

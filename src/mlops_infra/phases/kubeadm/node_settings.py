@@ -35,13 +35,8 @@ class KubeletSettings:
     declared: Mapping[str, Any] = field(hash=False)
     defaults: Mapping[str, Any] = field(hash=False)
 
-    @property
-    def id(self) -> str:
-        return "kubelet-settings"
-
-    @property
-    def title(self) -> str:
-        return "configuration of the kubelet"
+    id = "kubelet-settings"
+    title = "configuration of the kubelet"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({KUBELET_CONFIG, JOINED, DECLARED})

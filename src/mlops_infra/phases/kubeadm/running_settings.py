@@ -25,13 +25,8 @@ class RunningSettings:
 
     declared: Mapping[str, Any] = field(hash=False)
 
-    @property
-    def id(self) -> str:
-        return "settings:running"
-
-    @property
-    def title(self) -> str:
-        return "configuration of new masters"
+    id = "settings:running"
+    title = "configuration of new masters"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return MANIFESTS | {CLUSTER_CONFIGURATION}

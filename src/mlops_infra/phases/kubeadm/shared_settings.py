@@ -13,6 +13,7 @@ from typing import Any
 from mlops_infra.core import API, ApiObject, Change, Facts, Kind, Phase, Probe, Resource, Step, StepId, scaled
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.host_settings import Kubeadm, Kubelet
+from mlops_infra.phases.addon.objects import config_map
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.declared import settings_in
 from mlops_infra.phases.kubeadm.comparison import described, document_in, revised, without
@@ -98,12 +99,7 @@ def _record(cluster: Cluster, shared: Iterable[SharedSettings]) -> ApiObjects:
     plain = {"kubeadm": Kubeadm(), "kubelet": Kubelet(), "host": cluster.host.model_copy(update={"swap": "off"})}
     always = {one.key: one.settings for one in _shared(cluster.model_copy(update=plain))}
     declared = {one.key: more for one in shared if (more := without(one.settings, always[one.key], {}))}
-    manifest = {
-        "apiVersion": _RECORD.api_version,
-        "kind": _RECORD.kind,
-        "metadata": {"name": _RECORD.name, "namespace": _RECORD.namespace},
-        "data": {"settings": json.dumps(declared, sort_keys=True)},
-    }
+    manifest = config_map(_RECORD.name, _RECORD.namespace, {"settings": json.dumps(declared, sort_keys=True)})
     return ApiObjects("settings of cluster.yaml", (manifest,) if declared else (), inventory=NAME)
 
 

@@ -37,13 +37,8 @@ def vip_resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
 class VipGone:
     """Removes our keepalived after `lb.vip` was removed from cluster.yaml. A configuration that is not ours is kept."""
 
-    @property
-    def id(self) -> str:
-        return "vip-gone"
-
-    @property
-    def title(self) -> str:
-        return "no virtual address"
+    id = "vip-gone"
+    title = "no virtual address"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({ReadText(_CONFIG)})

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from mlops_infra.core import Change, Command, Facts, Probe, Shell
-from mlops_infra.resources import File
+from mlops_infra.resources import File, Wrapper
 
 __all__ = ["AsItIs", "ProxyOn"]
 
@@ -14,25 +14,16 @@ _IS_ON = Command("haproxy-proxied", "grep -qs ' send-proxy ' /etc/haproxy/haprox
 
 
 @dataclass(frozen=True, slots=True)
-class AsItIs:
-    """`proxied` on a load balancer that uses the protocol, `plain` on all others."""
+class AsItIs(Wrapper):
+    """`proxied` on a load balancer that uses the protocol, `resource` on all others."""
 
-    plain: File
     proxied: File
 
-    @property
-    def id(self) -> str:
-        return self.plain.id
-
-    @property
-    def title(self) -> str:
-        return self.plain.title
-
     def probes(self) -> frozenset[Probe[Any]]:
-        return self.plain.probes() | self.proxied.probes() | {_IS_ON}
+        return self.resource.probes() | self.proxied.probes() | {_IS_ON}
 
     def diff(self, facts: Facts) -> Change | None:
-        return (self.proxied if _is_on(facts) else self.plain).diff(facts)
+        return (self.proxied if _is_on(facts) else self.resource).diff(facts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,13 +33,8 @@ class ProxyOn:
     proxied: File
     wait: str = field(repr=False)
 
-    @property
-    def id(self) -> str:
-        return "haproxy:proxy-protocol"
-
-    @property
-    def title(self) -> str:
-        return "PROXY protocol in HAProxy"
+    id = "haproxy:proxy-protocol"
+    title = "PROXY protocol in HAProxy"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return self.proxied.probes() | {_IS_ON}

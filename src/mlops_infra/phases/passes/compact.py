@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
-from dataclasses import replace
 from math import ceil
 from typing import Any
 
-from mlops_infra.core import Phase, Resource
+from mlops_infra.core import Phase
 from mlops_infra.kube.objects import WORKLOAD_KINDS, quantity
 from mlops_infra.kube.sizes import COMPACT_SHARE
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.resources import ApiObjects
+from mlops_infra.phases.passes.manifests import map_manifests
 
 __all__ = ["with_compact_requests"]
 
@@ -20,12 +19,7 @@ __all__ = ["with_compact_requests"]
 def with_compact_requests(phase: Phase, cluster: Cluster) -> Phase:
     """Returns the phase with lower CPU requests if the platform is compact. Memory cannot be shared, and stays."""
 
-    def applied(resource: Resource) -> Resource:
-        if not isinstance(resource, ApiObjects):
-            return resource
-        return replace(resource, manifests=tuple(map(_compacted, resource.manifests)))
-
-    return phase.map_resources(applied) if cluster.is_compact else phase
+    return map_manifests(phase, _compacted) if cluster.is_compact else phase
 
 
 def _compacted(manifest: Mapping[str, Any]) -> Mapping[str, Any]:

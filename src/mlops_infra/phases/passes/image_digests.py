@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import replace
 
-from mlops_infra.core import Phase, Resource
-from mlops_infra.resources import ApiObjects
+from mlops_infra.core import Phase
+from mlops_infra.phases.passes.manifests import map_manifests
+from mlops_infra.resources.api_objects import Manifest
 
 __all__ = ["with_digests"]
 
@@ -22,10 +22,7 @@ def with_digests(phase: Phase, digests: Mapping[str, str]) -> Phase:
         return phase
     known = re.compile(rf"(?:{'|'.join(map(re.escape, digests))})(?![\w.@-])")
 
-    def applied(resource: Resource) -> Resource:
-        if not isinstance(resource, ApiObjects):
-            return resource
-        text = known.sub(lambda found: f"{found[0]}@{digests[found[0]]}", json.dumps(resource.manifests))
-        return replace(resource, manifests=tuple(json.loads(text)))
+    def pinned(manifest: Manifest) -> Manifest:
+        return dict(json.loads(known.sub(lambda found: f"{found[0]}@{digests[found[0]]}", json.dumps(manifest))))
 
-    return phase.map_resources(applied)
+    return map_manifests(phase, pinned)

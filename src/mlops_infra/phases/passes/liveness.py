@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
-from dataclasses import replace
 from math import ceil
 from typing import Any
 
-from mlops_infra.core import Phase, Resource
+from mlops_infra.core import Phase
 from mlops_infra.kube.objects import WORKLOAD_KINDS
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.resources import ApiObjects
+from mlops_infra.phases.passes.manifests import map_manifests
 
 __all__ = ["with_patient_liveness"]
 
@@ -24,12 +23,7 @@ _DEFAULTS = {"timeoutSeconds": 1, "periodSeconds": 10, "failureThreshold": 3}
 
 
 def with_patient_liveness(phase: Phase, cluster: Cluster) -> Phase:
-    def applied(resource: Resource) -> Resource:
-        if not isinstance(resource, ApiObjects):
-            return resource
-        return replace(resource, manifests=tuple(map(_patient, resource.manifests)))
-
-    return phase.map_resources(applied) if cluster.kubelet.protect_platform else phase
+    return map_manifests(phase, _patient) if cluster.kubelet.protect_platform else phase
 
 
 def _patient(manifest: Mapping[str, Any]) -> Mapping[str, Any]:

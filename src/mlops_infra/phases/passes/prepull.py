@@ -11,8 +11,8 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import etcd_image
 from mlops_infra.phases.addon.manifests import images_in
 from mlops_infra.phases.host import runtime
+from mlops_infra.phases.passes.manifests import manifests_in
 from mlops_infra.render import render
-from mlops_infra.resources import ApiObjects
 
 __all__ = ["Prepull", "with_prepull"]
 
@@ -36,13 +36,8 @@ class Prepull:
     started: str
     """A file that exists once the pull for this version was started."""
 
-    @property
-    def id(self) -> str:
-        return "command:prepull"
-
-    @property
-    def title(self) -> str:
-        return "images pulled in the background"
+    id = "command:prepull"
+    title = "images pulled in the background"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({Stat(_JOINED), Stat(self.started)})
@@ -78,9 +73,8 @@ def with_prepull(cluster: Cluster, phases: Iterable[Phase]) -> tuple[Phase, ...]
 
 def _images(phases: Iterable[Phase]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """The images of DaemonSets, and all others, in the order of the phases."""
-    applied = [r for phase in phases for step in phase.steps for r in step.resources if isinstance(r, ApiObjects)]
     found: dict[str, bool] = {}
-    for manifest in (manifest for resource in applied for manifest in resource.manifests):
+    for manifest in manifests_in(phases):
         for image in images_in(manifest):
             found[image] = found.get(image, False) or manifest["kind"] == "DaemonSet"
     return tuple(i for i, everywhere in found.items() if everywhere), tuple(i for i, e in found.items() if not e)

@@ -15,7 +15,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.eviction import hard_threshold
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, Host
 from mlops_infra.phases.nodes import EXCLUDED
-from mlops_infra.resources import ApiObjects
+from mlops_infra.phases.passes.manifests import manifests_in
 
 __all__ = ["Demand", "allocatable", "platform_demands"]
 
@@ -44,10 +44,8 @@ def platform_demands(cluster: Cluster, phases: Iterable[Phase]) -> list[Demand]:
     found = [Demand("the control plane", _CONTROL_PLANE, frozenset({host.name})) for host in cluster.hosts.masters]
     dns = {"containers": [{"resources": _COREDNS}], "tolerations": [CONTROL_PLANE_TAINT.as_object()]}
     found.append(_demand("CoreDNS", dns, nodes, 1 if cluster.is_compact else 2))
-    for resource in (resource for phase in phases for step in phase.steps for resource in step.resources):
-        if isinstance(resource, ApiObjects):
-            for manifest in resource.manifests:
-                found += _demands_of(manifest, nodes)
+    for manifest in manifests_in(phases):
+        found += _demands_of(manifest, nodes)
     return found
 
 

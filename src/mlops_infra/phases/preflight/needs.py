@@ -14,10 +14,11 @@ from mlops_infra.model.releases.data import etcd_image, releases
 from mlops_infra.phases.addon.manifests import images_in
 from mlops_infra.phases.host.distribution import DistributionRepository
 from mlops_infra.phases.host.distribution_containerd import distribution_containerd
-from mlops_infra.phases.host.node_packages import containerd_packages, kubernetes_packages
+from mlops_infra.phases.host.node_packages import Globs, containerd_packages, kubernetes_packages
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.host.runtime import CRI
 from mlops_infra.phases.kubeadm.releases import pause_image
+from mlops_infra.phases.passes.manifests import manifests_in
 from mlops_infra.resources import ApiObjects, AptRepository, Packages, parts_of
 from mlops_infra.resources.api_objects import probe_of
 
@@ -26,8 +27,6 @@ __all__ = ["ImageNeed", "Needs", "PackageNeed", "companion_needs", "needs_of_pla
 _CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 _REFERENCE = re.compile(r"[a-z0-9][\w./:-]*[:@][\w.:@-]+")
 """With a tag or a digest: a dashboard can have a key `image` too."""
-
-Globs = Mapping[str, str | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +79,7 @@ def needs_of_plan(
     images = [*_kubernetes_images(cluster, new), *_new_images(cluster, manifests, api)]
     if new:
         # A new node also runs the DaemonSets that the cluster has already.
-        daemons = [m for m in _manifests(phases) if m["kind"] == "DaemonSet" and api.value(probe_of(m))]
+        daemons = [m for m in manifests_in(phases) if m["kind"] == "DaemonSet" and api.value(probe_of(m))]
         for need in _new_images(cluster, daemons, Facts()):
             images.append(ImageNeed(need.image, tuple(name for name in need.hosts if name in new)))
     return Needs(cluster, _packages(wanted, phases, facts), tuple(n for n in images if n.hosts), _masters(cluster, new))
@@ -100,7 +99,7 @@ def needs_of_upgrade(
         else:
             wanted[host.name] = {**containerd_packages(cluster), **kubernetes}
     nodes = [host.name for host in cluster.nodes if is_release]
-    images = (*_kubernetes_images(cluster, nodes), *_new_images(cluster, _manifests(phases), api))
+    images = (*_kubernetes_images(cluster, nodes), *_new_images(cluster, manifests_in(phases), api))
     return Needs(
         cluster, _packages(wanted, phases, facts), tuple(n for n in images if n.hosts), _masters(cluster, nodes)
     )
@@ -131,11 +130,6 @@ def _kubernetes_images(cluster: Cluster, nodes: Collection[str]) -> Iterator[Ima
     settings: Any = cluster.containerd.config.get("plugins", {})
     sandbox = settings[CRI].get("sandbox_image") if isinstance(settings.get(CRI), Mapping) else None
     yield ImageNeed(str(sandbox or pause_image(version)), tuple(nodes))
-
-
-def _manifests(phases: Iterable[Phase]) -> Iterator[Mapping[str, Any]]:
-    for resource in (resource for phase in phases for step in phase.steps for resource in step.resources):
-        yield from resource.manifests if isinstance(resource, ApiObjects) else ()
 
 
 def _new_images(cluster: Cluster, manifests: Iterable[Mapping[str, Any]], api: Facts) -> Iterator[ImageNeed]:

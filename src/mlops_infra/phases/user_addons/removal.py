@@ -32,13 +32,8 @@ class Removed:
     wanted: tuple[UserAddon, ...]
     helm: Shell = field(repr=False)
 
-    @property
-    def id(self) -> str:
-        return "addon:@removed"
-
-    @property
-    def title(self) -> str:
-        return "add-ons that are not in cluster.yaml"
+    id = "addon:@removed"
+    title = "add-ons that are not in cluster.yaml"
 
     @property
     def _releases(self) -> ApiList:

@@ -11,6 +11,7 @@ from typing import Any
 from mlops_infra.core import ABSENT, MASK, Action, ApiList, Change, Facts, Kind, Probe, PutFile, Shell
 from mlops_infra.engine.apply import FINAL
 from mlops_infra.engine.failed_reads import unread_custom_objects
+from mlops_infra.kube.objects import selector_text
 from mlops_infra.model.sections.addons import UserAddon
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.user_addons.helm import LABEL, PROGRAM, SECRETS, Revision, revisions
@@ -224,7 +225,7 @@ class HelmRelease(UserResource):
         """Lines `NAMESPACE SELECTOR`."""
         for one in workloads(self.lookup.objects) if self.addon.wait else ():
             labels = one["spec"]["selector"]["matchLabels"]
-            yield f"{Owned.of(one).namespace} {','.join(f'{key}={value}' for key, value in labels.items())}"
+            yield f"{Owned.of(one).namespace} {selector_text(labels)}"
         # A master renders anew for each plan, and a hook with a random name would outdate every saved one.
         hooks = () if self.chart.has_read_cluster else self.hooks
         yield from (f"{job.namespace} job-name={job.name}" for job in map(Owned.of, hooks) if job.kind == "Job")
