@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
-from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.loading.tree import Keys, Tree, parse_trees
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.render import to_yaml
@@ -153,8 +153,7 @@ class _Reader:
         if actions and "}}" not in actions[-1] and not re.search(r"[\"`]", "".join(actions)):
             self._report(keys, "the template has `{{` without `}}`")
         for name in re.findall(r"\|\s*([A-Za-z]\w*)[^{}\"`]{0,200}\}\}", re.sub(r'"[^"]*"|`[^`]*`', '""', text)):
-            if name not in _FUNCTIONS and (near := nearest(name, _FUNCTIONS)):
-                hint = f"did you mean `{near}`?"
+            if name not in _FUNCTIONS and (hint := did_you_mean(name, _FUNCTIONS)):
                 self._report(keys, f"templates have no function `{name}`", hint, warning=not self.is_old)
 
     def _values(self, keys: Keys, part: Mapping[str, Any]) -> None:
@@ -174,7 +173,7 @@ class _Reader:
             self._report(keys, f"{what} must be a mapping with `{known[0]}`")
             return False
         for key in (key for key in value if key not in known):
-            hint = f"did you mean `{near}`?" if (near := nearest(key, known)) else f"known here: {', '.join(known)}"
+            hint = did_you_mean(key, known) or f"known here: {', '.join(known)}"
             self.found.errors.append(Problem(self.tree.location((*keys, key)).key, f"{what} has no `{key}`", hint=hint))
         return True
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.proxy import check_proxy
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.sections.receivers import KNOWN_SEVERITIES
 from mlops_infra.model.sections.units import size_of
@@ -124,12 +124,12 @@ def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
             message = f"there is no team or operators' namespace `{receiver.team}`"
             yield ConfigFinding(("monitoring", "receivers", index, "team"), message, hint)
         for place, severity in enumerate(receiver.severities):
-            if severity not in KNOWN_SEVERITIES and (near := nearest(severity, KNOWN_SEVERITIES[:3], cutoff=0.7)):
+            if severity not in KNOWN_SEVERITIES and (hint := did_you_mean(severity, KNOWN_SEVERITIES[:3], cutoff=0.7)):
                 keys: Keys = ("monitoring", "receivers", index, "severities", place)
                 message = f"no built-in alert has the severity `{severity}`"
                 # The user's own rules may have it.
                 is_possible = bool(cluster.monitoring.rules)
-                yield ConfigFinding(keys, message, f"did you mean `{near}`?", warning=is_possible, later=True)
+                yield ConfigFinding(keys, message, hint, warning=is_possible, later=True)
         if receiver.webhook:
             yield from misdirected(("monitoring", "receivers", index, "webhook"), receiver.webhook.url.value or "")
         if receiver.email and bool(receiver.email.user) != bool(receiver.email.password):

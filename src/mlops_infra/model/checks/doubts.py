@@ -24,7 +24,7 @@ def check_doubts(cluster: Cluster, document: Mapping[str, Any]) -> Iterator[Conf
 
 
 def respelled(cluster: Cluster, document: Mapping[str, Any]) -> dict[Keys, tuple[str, str]]:
-    """Numbers such as `007` where text is wanted, each with its text in the first release and now."""
+    """Numbers such as `007` where text is wanted, each as the plain number that a platform may have, and as written."""
     return {
         keys: (str(int(written)), read)
         for keys, written, read in _pairs(document, cluster, ())

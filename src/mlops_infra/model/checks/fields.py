@@ -11,7 +11,7 @@ from typing import Any
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.loading.tree import Keys, spell
 from mlops_infra.model.releases.data import minor_of, parse_version
 
@@ -49,8 +49,7 @@ def _check(given: Mapping[str, Any], known: Mapping[str, Any], keys: Keys, versi
         if name in ("apiVersion", "kind") or (value is None and name in known):
             continue
         if name not in known:
-            near = nearest(name, known)
-            hint = f"did you mean `{near}`?" if near else ""
+            hint = did_you_mean(name, known)
             yield ConfigFinding(here, f"`{spell(keys)}` has no field `{name}`", hint, at_key=True)
         elif isinstance(known[name], list):
             if value not in ("", *known[name]):

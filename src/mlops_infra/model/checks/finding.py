@@ -16,7 +16,7 @@ class ConfigFinding:
     """An error (or a warning, if `warning`) at `keys` in the document.
 
     `at_key`: the message refers to the key, not to its value. `secret`: neither the value nor its line is ever shown.
-    `later`: an error that the first release did not report. It stops no command that only reads, backs up or restores.
+    `later`: an error that a running platform may have. It stops no command that only reads, backs up or restores.
     `mark`: the place in another file, which the value at `keys` names.
     """
 
@@ -31,5 +31,5 @@ class ConfigFinding:
 
 
 def added_later(findings: Iterable[ConfigFinding]) -> Iterator[ConfigFinding]:
-    """Marks the findings of a check that the first release did not have."""
+    """Marks findings as `later`: a running platform may have them."""
     return (replace(finding, later=True) for finding in findings)

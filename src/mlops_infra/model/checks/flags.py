@@ -9,7 +9,7 @@ from importlib.resources import files
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.releases.data import minor_of, words_until
 
 __all__ = ["check_flags"]
@@ -29,11 +29,10 @@ def check_flags(cluster: Cluster) -> Iterator[ConfigFinding]:
             known = _known(component, version)
             # Kubernetes, unlike etcd, reads `audit_log_path` as `audit-log-path`.
             if (flag if component == "etcd" else flag.replace("_", "-")) not in known:
-                near = nearest(flag.removeprefix("experimental-"), known, cutoff=0.85)
                 message = (
                     f"{component} of Kubernetes {minor_of(version)} has no flag `{flag}`, and does not start with it"
                 )
-                hint = f"did you mean `{near}`?" if near else "remove it"
+                hint = did_you_mean(flag.removeprefix("experimental-"), known, cutoff=0.85) or "remove it"
                 yield ConfigFinding((section, name, flag), message, hint, at_key=True)
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.loading.tree import Keys, spell
 from mlops_infra.model.sections.units import milliseconds_of, quantity_of
 
@@ -95,7 +95,7 @@ def _quantities(config: Config) -> Iterator[ConfigFinding]:
         for key, value in _typed(config, name, {}).items():
             keys: Keys = (*_AT, name, key)
             if key not in known:
-                hint = f"did you mean `{near}`?" if (near := nearest(key, known)) else f"known: {', '.join(known)}"
+                hint = did_you_mean(key, known) or f"known: {', '.join(known)}"
                 yield ConfigFinding(keys, f"{_STOPS}: `{name}` has no `{key}`", hint, at_key=True)
             elif isinstance(value, str):
                 yield from _quantity(keys, value, takes_share=known is _SIGNALS)

@@ -10,7 +10,7 @@ from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.site_stores import check_site_stores
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import has_entrance
-from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.releases.addons import traits
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
@@ -25,7 +25,7 @@ BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.
 def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
     ml, teams = cluster.ml, cluster.user_namespaces
     for team in (name for name in ml.shares if name not in teams):
-        hint = _suggestion(team, teams) or "add it to `teams` or `access.operator_namespaces`"
+        hint = did_you_mean(team, teams) or "add it to `teams` or `access.operator_namespaces`"
         yield ConfigFinding(("ml", "shares", team), f"{team} has no queue", hint)
     if ml.queue and not teams:
         yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `teams` or `access.operator_namespaces`")
@@ -64,26 +64,21 @@ def _check_rights(cluster: Cluster) -> Iterator[ConfigFinding]:
         for bucket, teams in ml.bucket_writers.items():
             keys = ("ml", "bucket_writers", bucket)
             if bucket not in ml.buckets:
-                hint = _suggestion(bucket, ml.buckets) or "name only those buckets"
+                hint = did_you_mean(bucket, ml.buckets) or "name only those buckets"
                 yield ConfigFinding(keys, f"{bucket} is not in `ml.buckets`", hint, warning=True)
             yield from _unknown_teams(cluster, keys, teams)
     # Former teams can share images too, and only the running platform knows them.
     for image in ml.shared_images or ():
         owner = image.partition("/")[0]
-        if owner not in cluster.team_names and (hint := _suggestion(owner, cluster.team_names)):
+        if owner not in cluster.team_names and (hint := did_you_mean(owner, cluster.team_names)):
             yield ConfigFinding(("ml", "shared_images"), f"{owner} is not in `teams`", hint, warning=True)
 
 
 def _unknown_teams(cluster: Cluster, keys: tuple[str, ...], teams: Iterable[str]) -> Iterator[ConfigFinding]:
     for team in teams:
         if team not in cluster.team_names:
-            hint = _suggestion(team, cluster.team_names) or "name only teams as writers"
+            hint = did_you_mean(team, cluster.team_names) or "name only teams as writers"
             yield ConfigFinding(keys, f"{team} is not in `teams`", hint, warning=True)
-
-
-def _suggestion(name: str, known: Iterable[str]) -> str:
-    near = nearest(name, known)
-    return f"did you mean `{near}`?" if near else ""
 
 
 def outdated_store(cluster: Cluster) -> str:

@@ -9,7 +9,7 @@ from mlops_infra.model.checks.calendar import from_cron, is_calendar
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import haproxy_hosts
-from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.units import milliseconds_of, seconds_of
@@ -89,8 +89,7 @@ def _kernel(cluster: Cluster) -> Iterator[ConfigFinding]:
             continue
         if tree not in _TREES:
             # Modules can add a directory.
-            near = nearest(tree, _TREES)
-            hint = f"did you mean `{near}`?" if near else ""
+            hint = did_you_mean(tree, _TREES)
             yield ConfigFinding(keys, f"the kernel has no settings `{tree}.…`", hint, warning=True, at_key=True)
         elif tree in ("fs", "kernel", "net", "vm") and not _TEXTS.fullmatch(name) and not _NUMBERS.fullmatch(value):
             is_clear = least is not None or re.fullmatch(r"|true|false|on|off|yes|no|[0-9][0-9.,_ e]*[kKMGi]*", value)

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.model.loading.problem import Problem
-from mlops_infra.model.loading.suggest import allowed_values, keys_of, nearest, section_at, suggest_key
+from mlops_infra.model.loading.suggest import allowed_values, did_you_mean, keys_of, section_at, suggest_key
 from mlops_infra.model.loading.tree import Keys, Tree, spell
 
 __all__ = ["explain"]
@@ -96,9 +96,8 @@ def _value(kind: str, item: Mapping[str, Any], keys: Keys, raw: str) -> tuple[st
         return f"`{name}`: {item['ctx']['error']}", "the port belongs in `lb.api_port`" if has_port else _lookalike(raw)
     if kind == "literal_error":
         allowed = allowed_values(keys)
-        near = nearest(str(given), allowed)
         known = " or ".join(f"`{v}`" for v in allowed)
-        return f"`{name}` cannot be `{raw or given}`", f"did you mean `{near}`?" if near else f"allowed: {known}"
+        return f"`{name}` cannot be `{raw or given}`", did_you_mean(str(given), allowed) or f"allowed: {known}"
     if given is None:
         section = section_at(keys[:-1])
         own = section.file_keys().get(str(keys[-1])) if section else None

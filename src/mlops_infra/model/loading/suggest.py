@@ -12,7 +12,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.sections.base import Section
 
-__all__ = ["allowed_values", "keys_of", "nearest", "section_at", "suggest_key"]
+__all__ = ["allowed_values", "did_you_mean", "keys_of", "nearest", "section_at", "suggest_key"]
 
 OTHER_NAMES = {
     "ansible_host": "address",
@@ -73,6 +73,12 @@ def nearest(word: str, known: Iterable[str], cutoff: float = 0.65) -> str | None
     by_lower = {k.lower().replace("-", "_"): k for k in known}
     found = get_close_matches(word.lower().replace("-", "_"), by_lower, n=1, cutoff=cutoff)
     return by_lower[found[0]] if found else None
+
+
+def did_you_mean(word: str, known: Iterable[str], cutoff: float = 0.65) -> str:
+    """Returns a hint with the most similar known word, or nothing if there is none."""
+    near = nearest(word, known, cutoff)
+    return f"did you mean `{near}`?" if near else ""
 
 
 def suggest_key(keys: Keys) -> str:

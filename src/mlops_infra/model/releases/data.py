@@ -139,9 +139,7 @@ def parse_version(text: str) -> tuple[int, int, int] | None:
 
 def words_until(by_minor: Mapping[str, str], version: str) -> frozenset[str]:
     """The words of a table such as `{"1.32": "A B"}`, of all minor releases up to this version."""
-    number = parse_version(version) or ()
-    passed = (words for minor, words in by_minor.items() if number >= (parse_version(f"{minor}.0") or ()))
-    return frozenset(word for words in passed for word in words.split())
+    return frozenset(word for words in entries_up_to(version, by_minor) for word in words.split())
 
 
 def minor_of(version: str) -> str:

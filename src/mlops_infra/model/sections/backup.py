@@ -216,5 +216,5 @@ class BackupSettings(Section):
 
     @property
     def is_age_undecided(self) -> bool:
-        """Whether the file may mean `keep_days` as the first release did, which removed older bundles."""
+        """Whether the file sets `keep_days`, and does not say whether that removes older bundles."""
         return self.model_fields_set & {"keep_days", "remove_by_age"} == {"keep_days"}

@@ -75,7 +75,7 @@ __all__ = [
 DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 ANY, WORD, ANY_URL = ".*", r"[^\s:]+", r"https?://([^\s/\[\]]+|\[[0-9A-Fa-f:.]+\](:[0-9]+)?)(/\S*)?"
 _WITH_ZONE = r"[0-9A-Fa-f:]+%[\w.-]+"
-"""Patterns of the first release."""
+"""Wider patterns, which the file of a running platform may match."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class AnyText:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The context of a validation. `as_released`: types accept what they did in the first release. `network`: the
+    """The context of a validation. `as_released`: types accept what a running platform may have. `network`: the
     hosts' network, which completes short ranges."""
 
     as_released: bool = False
@@ -95,7 +95,7 @@ class Reading:
 
 
 def checked(check: Callable[[str], str], released: str | None = None) -> AfterValidator:
-    """`released`: the pattern of what the first release accepted, if that was more than `check` does."""
+    """`released`: the pattern of what a running platform may have, if that is more than `check` accepts."""
 
     def validate(value: str, info: ValidationInfo) -> str:
         try:
