@@ -22,6 +22,7 @@ from mlops_infra.app.config_pull import pull_config
 from mlops_infra.app.doctor import fix
 from mlops_infra.app.nodes.reset import Reset
 from mlops_infra.app.platform import Request, open_platform
+from mlops_infra.app.platform.surveying import survey_platform
 from mlops_infra.app.restore.recover_site import is_config_of, recover_generated
 from mlops_infra.app.restore.run_restore import RestoreCluster
 from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, key_state, new_key
@@ -269,7 +270,7 @@ def test_no_secret_is_invented_while_the_masters_cannot_be_asked(world, first, f
         second.up(limit=("lb",))
     assert "this workstation lacks lb-stats" in refused.value.details
     with open_platform(Request(second.config)) as platform:
-        for asked in (platform.phase_inputs, platform.survey):
+        for asked in (platform.phase_inputs, partial(survey_platform, platform, {})):
             with pytest.raises(InfraError):
                 asked()
     assert world.state() == before

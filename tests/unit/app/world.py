@@ -24,6 +24,7 @@ from mlops_infra.app.nodes.replace import ReplaceMaster
 from mlops_infra.app.nodes.reset import Reset
 from mlops_infra.app.outage.leaving import Allowed
 from mlops_infra.app.platform import Request, open_platform
+from mlops_infra.app.platform.surveying import survey_platform
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.app.up import Converge
@@ -541,7 +542,7 @@ class World(FakePlatform):
         self.each_pause()
 
     def _examine(self, platform, more):
-        survey = platform.survey(more)
+        survey = survey_platform(platform, more or {})
         diagnosis = SimpleNamespace(findings=())
         return SimpleNamespace(observation=survey.observation, platform=survey.platform, diagnosis=diagnosis)
 

@@ -12,7 +12,7 @@ from typing import Any
 from mlops_infra.app.backup.store import bundles, directory_of
 from mlops_infra.app.doctor.history import Comparison, compare, load, save
 from mlops_infra.app.platform import Platform, ProbesByHost
-from mlops_infra.app.platform.surveying import Survey
+from mlops_infra.app.platform.surveying import Survey, survey_platform
 from mlops_infra.app.site.backup_keys import key_state
 from mlops_infra.core import API, Phase, Plan, Probe
 from mlops_infra.doctor.catalogue import CHECKS
@@ -144,7 +144,7 @@ def _survey(platform: Platform, probes: ProbesByHost, *, plan: bool) -> Survey |
     if not plan:
         return "the selected checks need no plan"
     try:
-        return platform.survey(probes)
+        return survey_platform(platform, probes)
     except InfraError as error:
         # For example a manifest that cannot be downloaded, or a missing key.
         return f"no plan: {error.brief}"

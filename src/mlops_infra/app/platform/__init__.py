@@ -11,7 +11,6 @@ from typing import Any
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.inputs.phase_inputs import phase_context, values_copy
 from mlops_infra.app.platform import planning
-from mlops_infra.app.platform.surveying import Survey, survey_platform
 from mlops_infra.app.preflight_report import exit_code_of_plan, refuse
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases
 from mlops_infra.app.site.context import SiteContext, open_site
@@ -213,21 +212,14 @@ class Platform:
         draft = planning.check_downloads(draft, running)
         draft = planning.judge_draft(draft, running, first)
         planning.guard_api_writes(draft, running, first)
-        return replace(_propose(draft), record=self.truth.record)
+        return replace(_propose(self.with_context(draft.platform.context), draft), record=self.truth.record)
 
     def plan_only(self, phases: Iterable[Phase], findings: tuple[PreflightFinding, ...] = ()) -> Proposal:
         """What these phases alone would change, on whatever hosts they name. `findings`: preflight's, made before."""
         made = tuple(phases)
         queries = {step.host: frozenset({foreign_work_probe()}) for step in all_steps(made) if step.host != API}
         draft = planning.draft_plan(self, made, self.engine_for(made, Selection()), queries)
-        return _propose(replace(draft, findings=findings))
-
-    def survey(self, more: ProbesByHost | None = None) -> Survey:
-        """One observation with the queries of all phases, of the status and `more`, and the plan that follows from it.
-
-        For those who judge by the same answers: one channel a host. Raises InfraError where the phases cannot be made.
-        """
-        return survey_platform(self, more or {})
+        return _propose(self, replace(draft, findings=findings))
 
     def engine_over(self, hosts: Iterable[str]) -> Engine:
         """An engine that only observes, on these hosts; close it after use."""
@@ -336,8 +328,7 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
         platform.close()
 
 
-def _propose(draft: planning.Draft) -> Proposal:
-    platform = draft.platform
+def _propose(platform: Platform, draft: planning.Draft) -> Proposal:
     selection = draft.engine.settings.selection
     hosts = sum(1 for host in platform.cluster.all_hosts if selection.hosts is None or host.name in selection.hosts)
     plan = replace(draft.plan, foreign_work=foreign_work_in(draft.observation.facts))

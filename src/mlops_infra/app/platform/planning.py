@@ -7,39 +7,66 @@ workstation knows it, and becomes the plan unless an answer contradicts that.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from mlops_infra.app.guards.unread import probes_needed_for, unread_findings
 from mlops_infra.app.preflight_report import judged, preflight_probes, refuse_late
 from mlops_infra.app.running import as_running
-from mlops_infra.app.scope import ProbesByHost, merged, scope, without_hosts
+from mlops_infra.app.scope import ProbesByHost, Request, merged, scope, without_hosts
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.generated import Generated
+from mlops_infra.app.site.record import Record
+from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import status_probes
 from mlops_infra.app.user_files.before_apply import judge_files, refused_file_findings
-from mlops_infra.core import API, Facts, Phase, Plan
+from mlops_infra.core import API, Facts, Phase, Plan, Probe
 from mlops_infra.engine.errors import SelectionRefused
 from mlops_infra.engine.late_guard import ApiGuard
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.run import Engine
+from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import InfraError
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host.distribution_containerd import DISTRIBUTION_CONTAINERD
 from mlops_infra.phases.kubeadm.first_master import choose_seed
 from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
 from mlops_infra.phases.preflight.checks import PreflightFinding
 from mlops_infra.phases.running_versions import unasked_runtimes
+from mlops_infra.transport.ssh import SshTransport
 
-if TYPE_CHECKING:
-    from mlops_infra.app.platform import Platform
+
+class Plannable(Protocol):
+    """What these steps use of `Platform`, whose module imports this one."""
+
+    context: SiteContext
+    request: Request
+    transport: SshTransport
+
+    @property
+    def cluster(self) -> Cluster: ...
+    @property
+    def truth(self) -> Truth: ...
+    @property
+    def generated(self) -> Generated: ...
+    def with_context(self, context: SiteContext) -> Plannable: ...
+    def record(self) -> Record: ...
+    def learn_record(self, seen: Observation) -> Record: ...
+    def unasked_masters(self, seen: Observation) -> list[str]: ...
+    def ask_outside_selection(self, hosts: Sequence[str], probes: frozenset[Probe[Any]]) -> Mapping[str, Facts]: ...
+    def preconnect(self) -> None: ...
+    def planned_values(self) -> object: ...
+    def phases_of_up(self, seed: str | None = None) -> tuple[Phase, ...]: ...
+    def engine_for(self, phases: tuple[Phase, ...], selection: Selection | None = None) -> Engine: ...
 
 
 @dataclass(frozen=True, slots=True)
 class Draft:
     """A plan on its way to a proposal, what it was made from, and the findings about it so far."""
 
-    platform: Platform
+    platform: Plannable
     phases: tuple[Phase, ...]
     engine: Engine
     plan: Plan
@@ -65,13 +92,13 @@ class Running:
     """A plan that restarts API servers, which have to leave HAProxy meanwhile."""
 
 
-def draft_plan(platform: Platform, phases: tuple[Phase, ...], engine: Engine, queries: ProbesByHost) -> Draft:
+def draft_plan(platform: Plannable, phases: tuple[Phase, ...], engine: Engine, queries: ProbesByHost) -> Draft:
     """Observes the hosts, also for `queries`, and plans the phases."""
     plan = engine.plan(more=queries)
     return Draft(platform, phases, engine, plan, engine.observation or Observation({}), queries)
 
 
-def observe_declared(platform: Platform) -> Draft:
+def observe_declared(platform: Plannable) -> Draft:
     """Checks the user's files and asks the hosts, until the masters' record agrees with what was assumed."""
     while True:
         file_warnings = judge_files(platform.context, platform.request, platform.record)
@@ -86,7 +113,7 @@ def observe_declared(platform: Platform) -> Draft:
         draft.engine.close()
 
 
-def _draft_with_masters_secrets(platform: Platform, queries: ProbesByHost) -> Draft:
+def _draft_with_masters_secrets(platform: Plannable, queries: ProbesByHost) -> Draft:
     """Plans with this workstation's copies of the secrets, and again if the masters have others."""
     assumed_values = platform.planned_values()
     assumed_secrets = platform.generated
@@ -109,7 +136,7 @@ def _draft_with_masters_secrets(platform: Platform, queries: ProbesByHost) -> Dr
     return draft_plan(platform, phases, platform.engine_for(phases), queries)
 
 
-def read_running(platform: Platform, seen: Observation) -> Running:
+def read_running(platform: Plannable, seen: Observation) -> Running:
     """Returns the versions that run, the nodes in maintenance, and the master on which the cluster lives."""
     seed = choose_seed(platform.cluster, seen.facts)
     runtimes = _runtimes_outside_limit(platform, seen)
@@ -119,7 +146,7 @@ def read_running(platform: Platform, seen: Observation) -> Running:
     return Running(context, seed, version_findings, maintenance_notes)
 
 
-def _runtimes_outside_limit(platform: Platform, seen: Observation) -> Mapping[str, Facts]:
+def _runtimes_outside_limit(platform: Plannable, seen: Observation) -> Mapping[str, Facts]:
     """The packages of containerd on nodes outside of `--limit`, where the cluster's version depends on them."""
     usable = {host.name for host in platform.cluster.nodes} - {problem.host for problem in seen.problems}
     unasked = unasked_runtimes(seen.api, seen.facts, platform.cluster.versions.containerd)

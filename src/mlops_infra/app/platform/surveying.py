@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from mlops_infra.app.platform import Platform
 from mlops_infra.app.platform.planning import read_running
 from mlops_infra.app.preflight_report import preflight_probes
 from mlops_infra.app.scope import ProbesByHost, merged
@@ -16,9 +17,6 @@ from mlops_infra.core import API, Phase, Plan, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.errors import InfraError
-
-if TYPE_CHECKING:
-    from mlops_infra.app.platform import Platform
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +30,10 @@ class Survey:
 
 
 def survey_platform(platform: Platform, more: ProbesByHost) -> Survey:
+    """One observation with the queries of all phases, of the status and `more`, and the plan that follows from it.
+
+    For those who judge by the same answers: one channel a host. Raises InfraError where the phases cannot be made.
+    """
     file_findings(platform.context)  # without a broken file the plan would show its rules as removed
     platform.preconnect()
     queries = merged(merged(status_probes(platform.cluster), preflight_probes(platform.cluster)), more)
