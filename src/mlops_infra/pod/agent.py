@@ -46,7 +46,7 @@ from mlops_infra.pod.jobs.variables import with_values_from
 from mlops_infra.pod.measuring.monitor import Monitor
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
-from mlops_infra.pod.node_cache.folder_check import check_folders_of_run
+from mlops_infra.pod.node_cache.folder_check import check_folders
 from mlops_infra.pod.node_cache.source import digest_of_data
 from mlops_infra.pod.node_cache.weights import copy_weights
 from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
@@ -113,7 +113,9 @@ class Agent:
         tags, stored, has_notes = when_possible(lambda: self.fetch(keeping))
         if EXIT_CODE in tags:
             return int(tags[EXIT_CODE])
-        check_folders_of_run(recipe, self.log.say)
+        # The pod of a sweep, a schedule or a release has no folders. What it starts checks them.
+        if recipe.has_program:
+            check_folders(recipe.data, self.log.say)
         # The installation adds files.
         files = digest_of_folder(CODE) if self.order.rollout else ""
         if needs := recipe.needs:

@@ -34,20 +34,17 @@ def main(path: str, cache_size: str, *more: str) -> None:
     # The program mounts it, and the kubelet would create it for root.
     (cache.CACHE / "environments").mkdir(exist_ok=True)
     own = {name.removeprefix(OWN_LOGIN): value for name, value in os.environ.items() if name.startswith(OWN_LOGIN)}
-    try:
-        check_folders(json.loads(os.environ.get(DATA_VARIABLE, "{}")), say)
-        unpack(Tracking(own, retry_seconds=120), path, digest)
-    except RunError as error:
-        sys.exit(f"mlops: {error.problem} {error.remedy}")
+    check_folders(json.loads(os.environ.get(DATA_VARIABLE, "{}")), say)
+    unpack(Tracking(own, retry_seconds=120), path, digest)
     if not all(map(is_folder, urls)):
         sets = DataSets(int(cache_size), say, Event(), is_for_replica=True)
-        try:
-            sets.provide_all(urls, view := cache.hold_view(os.environ["POD"]))
-        except RunError as error:
-            sys.exit(f"mlops: {error.problem} {error.remedy}")
+        sets.provide_all(urls, view := cache.hold_view(os.environ["POD"]))
         # The helper holds the view only after the program's image is pulled. Until then it must not look abandoned.
         os.utime(view, (time.time(), time.time() + _LONGEST_PULL))
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    try:
+        main(*sys.argv[1:])
+    except RunError as error:
+        sys.exit(f"mlops: {error.problem} {error.remedy}")

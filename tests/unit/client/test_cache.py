@@ -94,11 +94,10 @@ def test_the_least_recently_used_entries_go_until_the_limit_is_kept(tmp_path, ke
     assert left(tmp_path, *names) == list(names[len(names) - kept :]) and not list(tmp_path.glob(".pruned-*"))
 
 
-def test_a_pod_prunes_only_now_and_then_and_keeps_its_own_environment(tmp_path):
+def test_the_environment_of_a_running_pod_is_kept(tmp_path):
     own = cache.environment_for("a", lambda folder: folder.mkdir(parents=True), tmp_path)
     fill(tmp_path, own / "used", "old", "new")
-    cache.prune(int(2.5 * SIZE), tmp_path)
-    cache.prune(0, tmp_path)
+    shrink(tmp_path, 2.5)
     assert left(tmp_path, own, "old", "new") == [own, "new"]
 
 

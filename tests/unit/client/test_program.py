@@ -13,7 +13,7 @@ import pytest
 
 from mlops_infra.pod.common.load_queries import Counters, counters_in, gpus_in
 from mlops_infra.pod.common.open_files import Access
-from mlops_infra.pod.common.program import Program, shell_script
+from mlops_infra.pod.common.program import GAVE_UP, Program, shell_script
 from mlops_infra.pod.contract.load import GpuLoad
 
 DYING_AGENT = """
@@ -64,7 +64,7 @@ def test_the_container_ends_when_the_agent_dies(container, tmp_path, moment):
     while shell.poll() is None:
         (tmp_path / "control/paused").unlink(missing_ok=True)  # Spares the test the wait for the dead agent.
         time.sleep(0.05)
-    assert shell.returncode in (Program.GAVE_UP, 143)
+    assert shell.returncode in (GAVE_UP, 143)
 
 
 def test_the_program_is_paused_before_it_gets_the_signal(container, tmp_path):

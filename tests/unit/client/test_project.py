@@ -16,6 +16,7 @@ from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.pod.common import environment
 from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.uv_program import Uv
 
 TOML, LIST, URL = "pyproject.toml", "requirements.txt", "https://example.org/simple"
 NAMED = '[project]\nname = "my-app"\nversion = "1"\n'
@@ -392,7 +393,7 @@ def resolve(uv, read, write, monkeypatch, tmp_path):
 
     def run(files, more=(), folder=".", *, is_locked=False):
         if is_locked:
-            environment.uv("lock", folder=write(files), program=uv)
+            Uv(uv)("lock", folder=write(files))
         return environment.resolve(read(files, more, folder)[0], write({}), program=uv)
 
     return run

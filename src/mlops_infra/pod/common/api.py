@@ -14,7 +14,7 @@ from urllib.parse import quote, urlencode
 import urllib3
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.web import RequestError, Server, address
+from mlops_infra.pod.common.web import Server, address, ignoring
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 GROUPS = {
@@ -67,12 +67,9 @@ class Api:
         """
         self._read_token()
         path = path_of(self.namespace if namespace is None else namespace, what)
-        try:
+        with ignoring(404):
             return self.server.call(method, path, body, content_type(method, body), **query)
-        except RequestError as error:
-            if error.status != 404:
-                raise
-            return None
+        return None
 
     def log(self, pod: str, container: str, **query: object) -> bytes:
         self._read_token()
@@ -88,7 +85,9 @@ class Api:
 
     def get(self, path: str) -> Json | None:
         """Returns the object, or None if the API says that it does not exist."""
-        return self._unless_absent("GET", path)
+        with ignoring(404):
+            return self.call("GET", path)
+        return None
 
     def items(self, path: str, selector: str = "") -> list[Json]:
         """Returns the objects of a list that match a label selector."""
@@ -100,7 +99,8 @@ class Api:
 
     def delete(self, path: str, options: Json | None = None) -> None:
         """Deletes an object, if it exists."""
-        self._unless_absent("DELETE", path, options)
+        with ignoring(404):
+            self.call("DELETE", path, options)
 
     def changes(self, path: str, timeout: float) -> list[Json]:
         """Waits for the end of a short watch. Returns its events, whose objects have only their metadata."""
@@ -121,11 +121,3 @@ class Api:
     def _read_token(self) -> None:
         """Reads the token for each request, because the kubelet renews it."""
         self.server.authorization = f"Bearer {(_ACCOUNT / 'token').read_text('ascii')}"
-
-    def _unless_absent(self, method: str, path: str, body: object = None) -> Json | None:
-        try:
-            return self.call(method, path, body)
-        except RequestError as error:
-            if error.status != 404:
-                raise
-            return None

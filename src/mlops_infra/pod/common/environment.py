@@ -41,11 +41,6 @@ _OPENCV = re.compile(r"(?m)^(opencv-(?:contrib-)?python)(?===)")
 _PLAIN = ("--no-header", "--no-annotate")
 
 
-def uv(*words: str | Path, folder: Path, text: str = "", program: str | Path = "uv") -> str:
-    """Runs uv, and returns its output. Raises RunError with its own explanation."""
-    return Uv(program)(*words, folder=folder, text=text)
-
-
 def resolve(
     needs: Needs,
     code: Path,
@@ -100,7 +95,7 @@ def _resolve(run: Uv, needs: Needs, code: Path, options: Sequence[str], conda: P
         words = ["export", "--frozen", "--no-hashes", *needs.options, *_PLAIN]
         if needs.member:
             words += ["--package", needs.member]
-        lines = [*uv(*words, folder=folder, program=run.program).splitlines(), *lines]
+        lines = [*Uv(run.program)(*words, folder=folder).splitlines(), *lines]
     elif needs.source and needs.is_script:
         exported = run("export", "--script", needs.source, "--no-hashes", *_PLAIN, folder=folder)
         lines = [*exported.splitlines(), *lines]
@@ -180,7 +175,7 @@ def _on_top_of(conda: Path, sources: Sequence[str], text: str, folder: Path, run
     Only `uv pip install` takes installed packages into account, and only `uv pip compile` tells their addresses.
     """
     python = f"--python={conda}/bin/python"
-    installed = json.loads(uv("pip", "list", python, "--format=json", folder=folder, program=run.program))
+    installed = json.loads(Uv(run.program)("pip", "list", python, "--format=json", folder=folder))
     words = ["pip", "install", python, "--dry-run", "--output-format=json", "--index-strategy=unsafe-best-match"]
     if sources:
         words += [*sources[:-1], "-r", sources[-1]]
@@ -206,9 +201,9 @@ def headless(locked: str) -> str:
 
 def create(environment: Path, options: Sequence[str] = ()) -> None:
     """Creates a virtual environment of this Python, with pip and whatever else `python -m venv` would install."""
-    uv("venv", "--no-project", "--no-config", environment, folder=WORK)
+    _UV("venv", "--no-project", "--no-config", environment, folder=WORK)
     if wheels := sorted(Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled").glob("*.whl")):
-        uv("pip", "install", "--no-config", "--no-index", f"--python={environment}", *options, *wheels, folder=WORK)
+        _UV("pip", "install", "--no-config", "--no-index", f"--python={environment}", *options, *wheels, folder=WORK)
 
 
 def install(locked: str, environment: Path, folder: Path, options: Sequence[str] = (), run: Uv = _UV) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.web import RequestError, ignoring
 from mlops_infra.pod.contract.notes import (
     DISK_IS_FULL,
     LOGIN_IS_REFUSED,
@@ -56,11 +56,8 @@ def obstacle(error: RequestError) -> str:
 
 def end_run(tracking: Tracking, run: str, status: str, exit_code: int | None) -> None:
     """Gives MLflow a run's result. Raises RequestError only if another attempt may work."""
-    try:
+    with ignoring(400, 403, 404):  # Somebody has deleted the run.
         tracking.end(run, status, exit_code)
-    except RequestError as error:
-        if error.status not in (400, 403, 404):  # Somebody has deleted the run.
-            raise
 
 
 def remove_note(api: Callable[..., Any], pod: str) -> None:

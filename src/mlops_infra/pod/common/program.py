@@ -11,10 +11,12 @@ from pathlib import Path, PurePath
 from threading import Event, Thread
 from typing import Literal
 
+from mlops_infra.common.files import write_atomically
 from mlops_infra.pod.common.load_queries import CGROUP, END_OF_ANSWER, shell_functions
 from mlops_infra.pod.common.open_files import END_OF_LISTING, LISTING, Access, accesses_in
 
-_GAVE_UP = 75
+GAVE_UP = 75
+"""The exit code of the script if it has found no agent."""
 GPU_QUERY = (
     "nvidia-smi --query-gpu=driver_version,compute_cap,name --format=csv,noheader 2>&1"
     " || nvidia-smi --query-gpu=driver_version,name --format=csv,noheader 2>&1"
@@ -34,10 +36,10 @@ def shell_script(control: PurePath, driver: PurePath, cgroup: PurePath = CGROUP)
 trap 'exit 143' TERM
 echo "$({GPU_QUERY})" >{driver.as_posix()}
 tenths=6000
-until [ -p {folder}/alive ]; do [ $((tenths -= 1)) -gt 0 ] || exit {_GAVE_UP}; sleep 0.1; done
+until [ -p {folder}/alive ]; do [ $((tenths -= 1)) -gt 0 ] || exit {GAVE_UP}; sleep 0.1; done
 exec 3<>{folder}/alive 4<{folder}/alive 3>&-
 read -r line <&4
-[ -e {folder}/start ] || exit {_GAVE_UP}
+[ -e {folder}/start ] || exit {GAVE_UP}
 . {folder}/start
 list_open_files() {{
   [ $$ = 1 ] && processes='[0-9]*' || processes=$(cat /proc/$$/task/$$/children)
@@ -89,9 +91,6 @@ exit $code
 
 class Program:
     """The program as the agent sees it, through the files in `control`."""
-
-    GAVE_UP = _GAVE_UP
-    """The exit code of the script if it has found no agent."""
 
     def __init__(self, control: Path) -> None:
         self.started, self.ended = Event(), Event()
@@ -183,6 +182,5 @@ class Program:
             os.write(self._alive, f"{word}\n".encode())
 
     def _release(self, script: str) -> None:
-        (self._control / "next").write_text(script, "utf-8")
-        (self._control / "next").replace(self._control / "start")
+        write_atomically(self._control / "start", script.encode())
         os.write(self._alive, b"\n")

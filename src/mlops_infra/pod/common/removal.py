@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from mlops_infra.common.durations import time_text
-from mlops_infra.common.json_types import Json
 from mlops_infra.common.text import some_of
-from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.tracking import Tracking, listed_in_pages
+from mlops_infra.pod.common.web import ignoring
 from mlops_infra.pod.contract.model_sources import runs_with_results_in
 from mlops_infra.pod.contract.store_needs import Need
 
@@ -53,16 +52,14 @@ def ask_to_remove(
 def note_removal(tracking: Tracking, run: str, paths: Sequence[str], who: str) -> None:
     """Tags the run, which works also while the store is full."""
     text = f"{who} removed {some_of(paths) or 'its files'} on {time_text(time.time())}"
-    try:
+    with ignoring(400):  # It is in MLflow's bin.
         tracking.post("runs/set-tag", run_id=run, key=PARTLY_REMOVED if paths else REMOVED, value=text[:5000])
-    except RequestError as error:
-        if error.status != 400:  # It is in MLflow's bin.
-            raise
 
 
 def models_in_outputs(tracking: Tracking) -> dict[str, str]:
     """Returns by MLflow's id of a run a registered model that has no files but those in the run's `outputs`."""
-    versions = {f"models:/{one['name']}/{one['version']}": one for one in _model_versions(tracking)}
+    listed = listed_in_pages(tracking.get, "model-versions/search", "model_versions")
+    versions = {f"models:/{one['name']}/{one['version']}": one for one in listed}
     found = {}
     for uri, version in versions.items():
         source = version["source"]
@@ -72,13 +69,3 @@ def models_in_outputs(tracking: Tracking) -> dict[str, str]:
             source = where["artifact_uri"]
         found.update(dict.fromkeys(runs_with_results_in(source), uri))
     return found
-
-
-def _model_versions(tracking: Tracking) -> Iterator[Json]:
-    asked: dict[str, str] = {}
-    while True:
-        page = tracking.get("model-versions/search", **asked)
-        yield from page.get("model_versions", ())
-        if not page.get("next_page_token"):
-            return
-        asked["page_token"] = page["next_page_token"]

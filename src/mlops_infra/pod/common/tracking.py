@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import posixpath
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
@@ -40,6 +40,16 @@ def tags_of(run: Json) -> dict[str, str]:
 def experiment_ids(tracking: Tracking) -> list[str]:
     listed = tracking.post("experiments/search", max_results=10_000).get("experiments", ())
     return [experiment["experiment_id"] for experiment in listed]
+
+
+def listed_in_pages(request: Callable[..., Any], endpoint: str, key: str, **asked: object) -> Iterator[Json]:
+    """Yields what all pages of a search have under `key`. `request` is a Tracking's `get` or `post`."""
+    while True:
+        page = request(endpoint, **asked)
+        yield from page.get(key, ())
+        if not page.get("next_page_token"):
+            return
+        asked["page_token"] = page["next_page_token"]
 
 
 def log_name(pod: Json) -> str:

@@ -12,7 +12,7 @@ from typing import TypeVar
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.notes import obstacle
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.web import RequestError, ignoring
 from mlops_infra.pod.contract.names import LOGIN_FOLDER
 from mlops_infra.pod.contract.notes import FULL_STORE, LOGIN_IS_REFUSED, Note, read_notes
 from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, USER
@@ -97,13 +97,10 @@ class Waiting:
         """Waits for the role of the run's login, which the keeper gives it last. Raises RequestError."""
         server = self._tracking.server
         for seconds in self._job.every(0.2):
-            try:
+            with ignoring(401, 403):
                 if server.call("GET", "/api/3.0/mlflow/users/roles/list", username=os.environ[USER]).get("roles"):
                     self._awaits_login = False
                     return
-            except RequestError as error:
-                if error.status not in (401, 403):
-                    raise
             if self._reason or seconds > _NEW_LOGIN:
                 raise RequestError(server.url, 401, _NO_LOGIN)
 

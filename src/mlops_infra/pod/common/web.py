@@ -6,8 +6,8 @@ import errno
 import json
 import shutil
 import time
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, ExitStack, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -34,6 +34,16 @@ class RequestError(Exception):
     def is_refusal(self) -> bool:
         """Whether the server would give the same answer to another attempt."""
         return 0 < self.status < 500 and self.status != 429
+
+
+@contextmanager
+def ignoring(*statuses: int) -> Iterator[None]:
+    """Ends a block without an error if one of its requests fails with one of these statuses."""
+    try:
+        yield
+    except RequestError as error:
+        if error.status not in statuses:
+            raise
 
 
 def unavailable(message: str) -> RequestError:
@@ -95,8 +105,8 @@ class Server:
         return self._once("GET", path, None, "application/octet-stream", None)
 
     def request(self, method: str, path: str, body: object, headers: Mapping[str, str], timeout: float) -> bytes:
-        """Sends `body` as JSON, once, and returns the answer. Raises RequestError, whose text names the request."""
-        content = None if body is None else json.dumps(body).encode()
+        """Sends bytes, or another `body` as JSON, once, and returns the answer. RequestError names the request."""
+        content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         asked = f"{method} {self.url}{path}"
         try:
             with self.open(method, path, content, {"Content-Type": "application/json", **headers}, timeout) as answer:

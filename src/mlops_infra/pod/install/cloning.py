@@ -13,6 +13,8 @@ from collections.abc import Container
 from contextlib import suppress
 from pathlib import Path
 
+from mlops_infra.common.files import write_atomically
+
 _LARGE = 2**18
 _MACHINE_CODE = (b"\x7fELF", b"!<ar")
 _OF_THE_CACHE = ("used", ".lock")
@@ -79,6 +81,4 @@ def _keep(compiled: Path, target: Path) -> None:
         return
     target.mkdir(exist_ok=True)
     # Python would fail on half a file, which a clone that is made meanwhile could get.
-    unfinished = target / f"{compiled.name}.{os.urandom(4).hex()}"
-    unfinished.write_bytes(compiled.read_bytes())
-    unfinished.replace(target / compiled.name)
+    write_atomically(target / compiled.name, compiled.read_bytes())

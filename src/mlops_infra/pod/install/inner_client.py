@@ -19,6 +19,7 @@ from mlops_infra.pod.common import environment
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, SENT_FILES, WORK
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.uv_program import Uv
 from mlops_infra.pod.contract.recipe import Needs, StoredClient
 from mlops_infra.pod.node_cache import cache
 
@@ -59,7 +60,7 @@ def install_client(client: StoredClient, tracking: Tracking, say: Callable[[str]
         archive = tracking.download(client.path)
         if hashlib.sha256(archive).hexdigest() != Path(client.path).stem:
             raise RunError("The stored `mlops` is not the one that was sent.", "Start the run again.")
-        environment.uv("venv", "--no-project", "--no-config", prefix, folder=WORK)
+        Uv()("venv", "--no-project", "--no-config", prefix, folder=WORK)
         # So a version that the index has lost is replaced, and the stored file cannot add a package.
         locked = _resolve(client, versions.splitlines())
         environment.install(locked, prefix, Path("/"), ["--compile-bytecode"])

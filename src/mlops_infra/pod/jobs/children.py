@@ -18,7 +18,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import PROOF_TAG, Tracking, artifact_path, tags_of
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.web import RequestError, ignoring
 from mlops_infra.pod.contract.jobs import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
 from mlops_infra.pod.contract.names import (
     ABOUT,
@@ -109,11 +109,8 @@ def stop_children(api: Callable[..., Any], tracking: Tracking, id_: str) -> list
 def create(api: Api, resource: Json) -> Json:
     """Creates an object unless it exists, and returns it."""
     kind = objects.plural(resource["kind"])
-    try:
+    with ignoring(409):
         return dict(api("POST", kind, resource))
-    except RequestError as error:
-        if error.status != 409:
-            raise
     return dict(api("GET", f"{kind}/{resource['metadata']['name']}"))
 
 

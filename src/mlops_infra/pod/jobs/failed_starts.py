@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.job import RunError
-from mlops_infra.pod.common.program import Program
+from mlops_infra.pod.common.program import GAVE_UP
 from mlops_infra.pod.contract.jobs import state_of
 
 _OF_THE_RUNTIME = "StartError"
@@ -18,7 +18,7 @@ def refuse_another_start(state: Json, pods: Iterable[Json]) -> None:
 
     `pods` are all that the run still has, with this one.
     """
-    if state.get("exitCode") == Program.GAVE_UP:
+    if state.get("exitCode") == GAVE_UP:
         return
     message = state.get("message") or f"its container has ended with exit code {state.get('exitCode')}"
     if state.get("reason") != _OF_THE_RUNTIME or 'exec: "' in message:

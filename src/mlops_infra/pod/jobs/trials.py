@@ -10,7 +10,7 @@ from functools import partial
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.metric_names import programs_metrics
-from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, experiment_ids, tags_of
+from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, experiment_ids, listed_in_pages, tags_of
 from mlops_infra.pod.contract.jobs import PARENT_TAG
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.children import derived_id
@@ -88,12 +88,7 @@ def runs_tagged(tracking: Tracking, tag: str, value: str) -> Iterator[Json]:
         "order_by": ["start_time ASC"],
         "max_results": 500,
     }
-    while True:
-        page = tracking.post("runs/search", **asked)
-        yield from page.get("runs", ())
-        if not page.get("next_page_token"):
-            return
-        asked["page_token"] = page["next_page_token"]
+    return listed_in_pages(tracking.post, "runs/search", "runs", **asked)
 
 
 def table_of(trials: Sequence[Trial]) -> str:

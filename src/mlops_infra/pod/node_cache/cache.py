@@ -7,17 +7,14 @@ import fcntl
 import hashlib
 import os
 import shutil
-import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from threading import Timer
 
-from mlops_infra.pod.node_cache.cache_contents import CHECKED, VIEWS, Contents
-from mlops_infra.pod.node_cache.pruning import keep_within
+from mlops_infra.pod.node_cache.cache_contents import VIEWS
 
 CACHE = Path("/cache")
-_CHECKED_EVERY = 600
 
 
 def _lock(path: Path, how: int) -> int:
@@ -58,7 +55,6 @@ def environment_for(
         if not (environment / "used").exists():
             shutil.rmtree(environment, ignore_errors=True)
             install(environment)
-            (cache / CHECKED).unlink(missing_ok=True)
     return environment
 
 
@@ -79,12 +75,3 @@ def view_of(pod: str, cache: Path = CACHE) -> Path:
     atexit.register((cache / "locks" / pod).unlink, missing_ok=True)
     atexit.register(shutil.rmtree, view, ignore_errors=True)
     return view
-
-
-def prune(limit: int, cache: Path = CACHE) -> None:
-    """Shrinks the cache, unless that was done a short time ago. This is for platforms without a node keeper."""
-    with suppress(FileNotFoundError):
-        if time.time() - (cache / CHECKED).stat().st_mtime < _CHECKED_EVERY:
-            return
-    (cache / CHECKED).touch()
-    keep_within(limit, Contents.measured(cache))

@@ -28,8 +28,6 @@ from mlops_infra.pod.node_cache.guarded_walk import (
 )
 
 VIEWS, LOCKS = "views", "locks"
-CHECKED = "checked"
-"""The file whose time says when a pod has last pruned."""
 RESERVED_SECONDS = 600
 """How far in the future a pod may put the time of an entry's file `used`, to keep the entry until then."""
 _UNSAVED = "unsaved"
@@ -157,7 +155,7 @@ def _entries_in(folder: int, shelf: str) -> Iterator[CacheEntry]:
                     yield from _entries_in(inner, path)
                 finally:
                     os.close(inner)
-            elif path != CHECKED or found.status.st_size:
+            else:
                 yield _measured(found, path, _kind(shelf, found))
         except FileNotFoundError:
             continue

@@ -23,7 +23,7 @@ from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.folders import is_folder
 from mlops_infra.pod.node_cache import cache
-from mlops_infra.pod.node_cache.cache_contents import CHECKED, Contents
+from mlops_infra.pod.node_cache.cache_contents import Contents
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within
 from mlops_infra.pod.node_cache.source import Source
 from mlops_infra.pod.node_cache.weight_copies import is_copy
@@ -141,8 +141,7 @@ class DataSets:
         def room() -> int:
             return Disk.of(self.root).room
 
-        # Measuring the cache takes time, so with enough room it is pruned while the program runs.
-        (self.root / CHECKED).unlink(missing_ok=True)
+        # Measuring the cache takes time, so with enough room that is left to the node keeper.
         if size > room():
             contents = Contents.measured(self.root)
             if (rest := min(self.limit, contents.size + room()) - size) >= 0:

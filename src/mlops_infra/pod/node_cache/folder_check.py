@@ -11,7 +11,6 @@ from pathlib import Path, PurePosixPath
 
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.contract.folders import ASK_FOR_DOCTOR, CHECKED_AT, is_folder
-from mlops_infra.pod.contract.recipe import Recipe
 
 _MOUNTS = Path("/proc/self/mounts")
 _SAMPLE = 1000
@@ -87,12 +86,6 @@ class _Mounts:
     def _point_of(self, path: PurePosixPath) -> PurePosixPath | None:
         """Returns the innermost mount point above it."""
         return max(filter(path.is_relative_to, self._points), default=None)
-
-
-def check_folders_of_run(recipe: Recipe, say: Callable[[str], None]) -> None:
-    """The pod of a sweep, a schedule or a release has no folders. What it starts checks them."""
-    if recipe.has_program:
-        check_folders(recipe.data, say)
 
 
 def check_folders(data: Mapping[str, str], say: Callable[[str], None]) -> None:

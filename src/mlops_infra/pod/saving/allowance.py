@@ -6,12 +6,12 @@ import time
 from typing import NamedTuple
 
 from mlops_infra.pod.common.notes import NoRoomError, why_full
-from mlops_infra.pod.common.store_room import store_room
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.web import ignoring
+from mlops_infra.pod.contract.formats import known_fields
 from mlops_infra.pod.contract.notes import DISK_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP
 from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT
-from mlops_infra.pod.contract.store_room import StoreRoom
+from mlops_infra.pod.contract.store_room import ROOM_ROUTE, StoreRoom
 
 _SHARE = 0.5
 """The part that a run may keep of the room that the store would have without it."""
@@ -89,10 +89,7 @@ class RoomWatch:
 
     def _ask(self) -> StoreRoom:
         self._asked = time.monotonic()
-        try:
-            self._reported = store_room(self._tracking)
-        except RequestError as error:
-            # The server has no figures now, so its last ones count. Checkpoints must not wait for the first ones.
-            if error.status != 503:
-                raise
+        # With 503 the server has no figures now, so its last ones count. Checkpoints must not wait for the first ones.
+        with ignoring(503):
+            self._reported = StoreRoom(**known_fields(self._tracking.server.call("GET", ROOM_ROUTE), StoreRoom))
         return self._reported

@@ -1,7 +1,7 @@
 """The archive of a version: how a release packs it, and how a replica unpacks it through its node's cache.
 
 It has the code or the model. If its first member is the manifest, that names a stored environment, and the archive has
-only what the project has added to it. Otherwise it has all of the environment, as in releases 0.3 and 0.4.
+only what the project has added to it. Otherwise it has all of the environment.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ _REMEMBERED = 50
 
 @dataclass(frozen=True)
 class Content:
-    """A version with its digests, which those of releases 0.3 and 0.4 lack."""
+    """A version with its digests, which a stored one may lack."""
 
     version: str
     serves: str

@@ -8,13 +8,13 @@ from __future__ import annotations
 import io
 import wave
 from collections.abc import Callable, Iterable
-from http.client import HTTPException
 from threading import Lock, Thread
-from urllib.error import HTTPError
+
+from urllib3 import encode_multipart_formdata
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.metrics import UnavailableError
-from mlops_infra.pod.common.web import RequestError, Server, address, request
+from mlops_infra.pod.common.web import RequestError, address, request
 from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
 from mlops_infra.pod.contract.jobs import conditions
 from mlops_infra.pod.contract.names import METRICS_PORT
@@ -31,7 +31,6 @@ EXAMPLES: dict[str, Json] = {
     EMBEDDINGS: {"input": "Hello"},
     RERANK: {"query": "Where is Paris?", "documents": ["Cats purr.", "Paris is in France."]},
 }
-_BOUNDARY = "first-request"
 
 
 class FirstRequest:
@@ -80,19 +79,8 @@ class FirstRequest:
         with wave.open(sound, "wb") as file:
             file.setparams((1, 2, 16000, 0, "NONE", ""))
             file.writeframes(bytes(32000))
-        field = f"--{_BOUNDARY}\r\nContent-Disposition: form-data; name="
-        head = f'{field}"model"\r\n\r\n{self._model}\r\n{field}"file"; filename="silence.wav"\r\n\r\n'
-        form = head.encode() + sound.getvalue() + f"\r\n--{_BOUNDARY}--\r\n".encode()
-        headers = {"Content-Type": f"multipart/form-data; boundary={_BOUNDARY}"}
-        try:
-            with Server(self._url).open("POST", TRANSCRIPTIONS, form, headers, LONGEST_WAIT):
-                return
-        except HTTPError as error:
-            with error:
-                said = error.read(400).decode(errors="replace")
-            raise RequestError(self._url, error.code, f"HTTP {error.code} {said}") from None
-        except (OSError, HTTPException) as error:
-            raise RequestError(self._url, 0, str(error)) from None
+        form, kind = encode_multipart_formdata({"model": self._model, "file": ("silence.wav", sound.getvalue())})
+        request("POST", self._url + TRANSCRIPTIONS, form, {"Content-Type": kind}, LONGEST_WAIT)
 
 
 def why_unanswered(pods: Callable[[], list[Json]], ticks: Iterable[float]) -> str:

@@ -15,7 +15,7 @@ from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.web import RequestError, ignoring
 from mlops_infra.pod.contract.endpoints import LONGEST_WAIT, PREVIOUS, is_rolled_out, why_unscheduled
 from mlops_infra.pod.contract.jobs import conditions
 from mlops_infra.pod.contract.names import BATCH_HINT
@@ -254,11 +254,8 @@ class Release:
 
     def _create(self, objects: Json, **metadata: object) -> None:
         for kind, manifest in objects.items():
-            try:
+            with ignoring(409):
                 self.job.api("POST", kind, {**manifest, "metadata": {**manifest["metadata"], **metadata}})
-            except RequestError as error:
-                if error.status != 409:
-                    raise
 
     def _own_job(self) -> list[Json]:
         """Returns the owner of what has to go with the release, even if this pod is killed."""

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from mlops_infra.addons.queue.programs.placement import KUEUE
 from mlops_infra.kube.guarantees import Consumer
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.common.web import ignoring
 
 BOOST = "kueue.x-k8s.io/priority-boost"
 """The annotation of a Workload with a number that Kueue adds to its priority."""
@@ -28,12 +28,8 @@ def set_turns(api: Api, waiting: Sequence[Consumer]) -> None:
     for line in lines.values():
         for job, boost in changed_boosts(line):
             path = f"{KUEUE}/namespaces/{job.team}/workloads/{job.source.name}"
-            try:
+            with ignoring(404):  # A Job that was deleted meanwhile needs no turn.
                 api.patch(path, {"metadata": {"annotations": {BOOST: boost}}})
-            except RequestError as error:
-                # A Job that was deleted meanwhile needs no turn.
-                if error.status != 404:
-                    raise
 
 
 def changed_boosts(line: Sequence[Consumer]) -> Iterator[tuple[Consumer, str | None]]:

@@ -17,7 +17,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.common.registry import ACCEPT
 from mlops_infra.pod.common import api as kubernetes
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import RequestError, Server
+from mlops_infra.pod.common.web import Server, ignoring
 from mlops_infra.pod.contract.jobs import has_job_ended
 
 KEPT = "mlops-kept-"
@@ -76,12 +76,9 @@ class Registry:
             query["last"] = names[-1]
 
     def _get(self, path: str) -> bytes | None:
-        try:
+        with ignoring(404):
             return self._server.request("GET", path, None, {"Accept": ACCEPT}, timeout=60)
-        except RequestError as error:
-            if error.status != 404:
-                raise
-            return None
+        return None
 
 
 def _registry(api: Api, settings: Json) -> Registry:
@@ -128,11 +125,8 @@ def update_tags(registry: Registry, needed: set[Image], memory: Json) -> None:
     kept = memory.setdefault("kept", set())
     kept |= needed
     for image in sorted(needed):
-        try:
+        with ignoring(400):  # One odd name or damaged image must not cost the others their tags.
             registry.keep(*image)
-        except RequestError as error:
-            if error.status != 400:  # One odd name or damaged image must not cost the others their tags.
-                raise
     if time.monotonic() >= memory.get("next search", 0):
         kept.update(registry.kept_images())
         memory["next search"] = time.monotonic() + _SEARCH_EVERY

@@ -18,7 +18,7 @@ from mlops_infra.addons.ml.programs.keeper.garage import Garage, create_buckets,
 from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE, is_ready, path_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.web import RequestError, address, request, unavailable
+from mlops_infra.pod.common.web import RequestError, address, ignoring, request, unavailable
 
 LABEL = "mlops-infra-login"
 RUN_LABEL = "mlops-infra-run-login"
@@ -153,12 +153,8 @@ def registry(api: Api, _: Json, grants: list[Grant]) -> None:
 def until_accepted(api: Api, pod: Json, login: dict[str, str]) -> None:
     name = pod["metadata"]["name"]
     for _ in range(60):
-        try:
+        with ignoring(401):
             request("GET", f"http://{address(pod['status']['podIP'], 5000)}/v2/", None, login)
-        except RequestError as error:
-            if error.status != 401:
-                raise
-        else:
             return
         # A kubelet updates the files of a pod when the pod changes, and otherwise only after a minute.
         api.patch(path_of(f"pods/{name}"), {"metadata": {"annotations": {"mlops-infra/logins": str(time.time())}}})
@@ -206,7 +202,7 @@ def retire(garage: Garage, listed: Json) -> None:
 
 
 def add_key(garage: Garage, key: Key, *, is_new: bool) -> bool:
-    """Returns whether Garage takes the key. Older releases refuse those of grants that were made for SeaweedFS."""
+    """Returns whether Garage takes the key. Some of its versions refuse those that were made for SeaweedFS."""
     try:
         if is_new:
             garage("ImportKey", {"accessKeyId": key.id, "secretAccessKey": key.secret, "name": OURS + key.name})

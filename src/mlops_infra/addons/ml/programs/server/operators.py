@@ -6,9 +6,11 @@ It checks where MLflow turns to the store, because every route ends there, with 
 import functools
 import posixpath
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from inspect import signature
+from typing import Any
 
 from mlflow.exceptions import MlflowException
 from mlflow.protos.databricks_pb2 import PERMISSION_DENIED
@@ -40,27 +42,35 @@ def identified(mlflow: ASGIApp) -> ASGIApp:
 def protect(bucket: Bucket) -> None:
     protection = Protection(bucket, is_operator, _is_tagged)
 
-    def check_before(name: str, refuses: Callable[[str], bool]) -> None:
-        method = getattr(S3ArtifactRepository, name)
-        parameters = signature(method)
-
-        @functools.wraps(method)
-        def checked(*words: object, **named: object) -> object:
-            path = key_of(**parameters.bind(*words, **named).arguments).removeprefix(bucket.prefix)
-            if refuses(path):
-                message = (
-                    f"Only an operator may change {path}, because `mlops` keeps the files of its runs there. Use "
-                    "another name, or ask for a grant from `mlops-infra access kubeconfig --role operator`."
-                )
-                raise MlflowException(message, PERMISSION_DENIED)
-            return method(*words, **named)
-
-        setattr(S3ArtifactRepository, name, checked)
+    @contextmanager
+    def checked(refuses: Callable[[str], bool], path: str, _arguments: dict[str, Any]) -> Iterator[None]:
+        if refuses(path):
+            message = (
+                f"Only an operator may change {path}, because `mlops` keeps the files of its runs there. Use "
+                "another name, or ask for a grant from `mlops-infra access kubeconfig --role operator`."
+            )
+            raise MlflowException(message, PERMISSION_DENIED)
+        yield
 
     multipart = (f"{step}_multipart_upload" for step in ("create", "complete", "abort"))
     for name in ("_upload_file", "create_presigned_upload_url", *multipart):
-        check_before(name, protection.refuses_writing)
-    check_before("delete_artifacts", protection.refuses_deleting)
+        surround(name, functools.partial(checked, protection.refuses_writing), bucket.prefix)
+    surround("delete_artifacts", functools.partial(checked, protection.refuses_deleting), bucket.prefix)
+
+
+def surround(name: str, context: Callable[[str, dict[str, Any]], AbstractContextManager[None]], prefix: str) -> None:
+    """Runs a method of MLflow's repository in a context, which gets its path below `prefix`, and its arguments."""
+    method = getattr(S3ArtifactRepository, name)
+    parameters = signature(method)
+
+    @functools.wraps(method)
+    def surrounded(*words: object, **named: object) -> object:
+        call = parameters.bind(*words, **named)
+        call.apply_defaults()
+        with context(key_of(**call.arguments).removeprefix(prefix), call.arguments):
+            return method(*words, **named)
+
+    setattr(S3ArtifactRepository, name, surrounded)
 
 
 def key_of(

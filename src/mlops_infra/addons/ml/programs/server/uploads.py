@@ -1,9 +1,7 @@
 """Counts what MLflow stores and deletes, and tells its clients when there is no room."""
 
-import functools
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from inspect import signature
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlparse
@@ -12,7 +10,7 @@ from mlflow.exceptions import MlflowException
 from mlflow.protos.databricks_pb2 import BAD_REQUEST
 from mlflow.store.artifact.s3_artifact_repo import S3ArtifactRepository
 
-from mlops_infra.addons.ml.programs.server.operators import key_of
+from mlops_infra.addons.ml.programs.server.operators import surround
 from mlops_infra.addons.ml.programs.server.room import Room
 
 FULL = ("quota is reached", "not allowed for this key")
@@ -47,24 +45,10 @@ def keep_within(room: Room, destination: str) -> None:
         finally:
             room.sizes.note_deletion([path])
 
-    _surround("_upload_file", uploading, prefix)
-    _surround("delete_artifacts", deleting, prefix)
+    surround("_upload_file", uploading, prefix)
+    surround("delete_artifacts", deleting, prefix)
     for name in ("create_presigned_upload_url", "create_multipart_upload", "complete_multipart_upload"):
-        _surround(name, signing, prefix)
-
-
-def _surround(name: str, context: Callable[[str, dict[str, Any]], AbstractContextManager[None]], prefix: str) -> None:
-    method = getattr(S3ArtifactRepository, name)
-    parameters = signature(method)
-
-    @functools.wraps(method)
-    def surrounded(*words: object, **named: object) -> object:
-        call = parameters.bind(*words, **named)
-        call.apply_defaults()
-        with context(key_of(**call.arguments).removeprefix(prefix), call.arguments):
-            return method(*words, **named)
-
-    setattr(S3ArtifactRepository, name, surrounded)
+        surround(name, signing, prefix)
 
 
 def explain_refusals(room: Room) -> None:
