@@ -310,7 +310,6 @@ class StandInPlatform:
             for key in replaced.keys() & vars(module).keys():
                 patch.setattr(module, key, replaced[key])
         patch.setattr(cache, "view_of", lambda pod: node_cache / "views" / pod)
-        patch.setattr(cache, "prune", lambda limit: None)
         # These would take this process's signals, a fixed port, and a thread that never ends.
         patch.setattr(agent.signal, "signal", lambda *_: None)
         patch.setattr(agent.Log, "serve", lambda _: None)
