@@ -348,8 +348,6 @@ class Client:
         snapshot: str = "",
         at_most: int | None = None,
     ) -> Submission:
-        check_words("the command", command)
-        check_type("options", options, Options, "Options(…)")
         check_request(command, options, self._folder, again=again, resume=resume)
         if snapshot and not resume:
             raise UsageError("--snapshot needs --resume", remedy=f"mlops run --resume ID --snapshot {snapshot}")
@@ -376,7 +374,7 @@ class Client:
     def prepare_sweep(
         self, command: Sequence[str], each: Mapping[str, Sequence[object]], options: Options, *, at_most: int
     ) -> Submission:
-        self._check_new(command, options)
+        check_request(command, options, self._folder)
         options, env_files = completed(options, "run", self._folder, self._say)
         sweep = sweep_of(each, at_most, command, options)
         if options.priority is None and self.session.settings.has_queue:
@@ -396,7 +394,7 @@ class Client:
         deadline: str | None,
         keep_last: int | None,
     ) -> Submission:
-        self._check_new(command, options)
+        check_request(command, options, self._folder)
         schedules.check_name(options.name)
         options, env_files = completed(options, "run", self._folder, self._say)
         timetable = timetable_of(every, time_zone, deadline, options.limits().get("seconds", 0), keep_last)
@@ -428,11 +426,6 @@ class Client:
         if found.has_ended:
             runs.wait_until_saved(self.session, [found], self._say)
         return Removal(self.session, found, paths)
-
-    def _check_new(self, command: Sequence[str], options: Options) -> None:
-        check_words("the command", command)
-        check_type("options", options, Options, "Options(…)")
-        check_request(command, options, self._folder, again="", resume="")
 
     def _of_project(self, command: Sequence[str], options: Options, env_files: EnvFiles) -> Submission:
         recipe = options.recipe("run", command)

@@ -11,7 +11,6 @@ from itertools import count
 from mlops_infra.client.base.gpu_types import Used, gpu_types
 from mlops_infra.client.base.session import Session
 from mlops_infra.common.json_types import Json
-from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
 from mlops_infra.pod.contract.jobs import ID
 
@@ -58,9 +57,3 @@ def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:
         Hours(*key, *(round(sum(column) / 3600, 4) for column in zip(*found[key], strict=True)))
         for key in sorted(found)
     ]
-
-
-def refuse_without_queue(session: Session, why: str) -> None:
-    if not session.settings.has_queue:
-        remedy = "Ask your administrator to set `ml.queue: true` and run `mlops-infra up`."
-        raise InfraError(f"{why}, which this platform lacks", remedy=remedy)

@@ -48,6 +48,7 @@ class Session:
     """The connections of one login.
 
     The client of Kubernetes is asynchronous. It has a thread of its own, so that Ctrl-C interrupts no request.
+    It also sends the ordinary requests, because the pods' HTTP client knows neither SOCKS nor a kubeconfig.
     """
 
     def __init__(self, login: Login) -> None:

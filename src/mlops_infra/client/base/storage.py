@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
-from typing import Any
+from dataclasses import dataclass
 
 from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.session import Session
-from mlops_infra.common.json_types import Json
 from mlops_infra.errors import UnreachableError
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.formats import known_fields
 from mlops_infra.pod.contract.store_room import USAGE_ROUTE
 
 
@@ -52,10 +51,5 @@ def storage_of(session: Session) -> Storage:
             remedy = "Try again in a minute, or ask your administrator to run `mlops-infra doctor`."
             raise UnreachableError(f"Storage usage is unavailable: {error.message}", remedy=remedy) from None
         raise
-    answer["largest_runs"] = [RunSize(**_known(RunSize, run)) for run in answer["largest_runs"]]
-    return Storage(**_known(Storage, answer))
-
-
-def _known(kind: Any, values: Json) -> Json:
-    """Leaves out what a later release has added."""
-    return {field.name: values[field.name] for field in fields(kind) if field.name in values}
+    answer["largest_runs"] = [RunSize(**known_fields(run, RunSize)) for run in answer["largest_runs"]]
+    return Storage(**known_fields(answer, Storage))

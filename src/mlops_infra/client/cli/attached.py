@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import webbrowser
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -19,7 +18,6 @@ from mlops_infra.client.runs.submit import trials_of
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.pod.common.job import IMAGE_REMEDY
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.terminal.errors import show
 
 
 def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = lambda: None) -> Run:
@@ -105,7 +103,7 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
         brief = f"{run.id} {ending}. {reason}"
         if screen.has_just_shown(reason):
             brief = f"{run.id} {ending} for the reason above."
-        show(InfraError(brief, remedy=run.remedy), err=sys.stderr)
+        screen.warn(InfraError(brief, remedy=run.remedy))
     elif run.state != "finished":
         screen.say(
             f"{run.id} has ended with exit code {run.exit_code}" if run.exit_code else f"{run.id} was {run.state}"

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import asdict
 
-from mlops_infra.client.cli.screen import Screen
+from mlops_infra.client.cli.screen import Screen, table_text
 from mlops_infra.client.runs.saved_files import Listing
 from mlops_infra.common.sizes import size_text
-from mlops_infra.terminal.console import style_for, table
 
 
 def show_listing(screen: Screen, id_: str, listing: Listing) -> None:
@@ -24,7 +22,7 @@ def show_listing(screen: Screen, id_: str, listing: Listing) -> None:
         if snapshot.is_late:
             notes.append("from a node that returned after the restart; cannot be resumed")
         snapshots.append((snapshot.name, str(snapshot.files), size_text(snapshot.size), "; ".join(notes)))
-    parts = ["\n".join(table(rows, style_for(sys.stdout))) for rows in (files, snapshots) if len(rows) > 1]
+    parts = [table_text(rows) for rows in (files, snapshots) if len(rows) > 1]
     screen.answer(asdict(listing), "\n\n".join(parts) or f"{id_} has saved no files.")
     for notice in listing.notices:
         screen.say(notice)

@@ -58,6 +58,8 @@ SAVE_LIMIT = typer.Option(
 PRIORITY = typer.Option(
     None, "--priority", metavar="low|normal|high", help="Priority in your team's queue. Default: normal."
 )
+PORT = typer.Option(0, "--port", min=0, max=65535, show_default=False, metavar="PORT", help="The port on this machine.")
+BROWSER = typer.Option(True, help="Open the browser.")
 DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and run in the background.")
 DRY_RUN = typer.Option(False, "--dry-run", help="Print the Kubernetes objects, and start nothing.")
 

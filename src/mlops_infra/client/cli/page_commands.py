@@ -13,10 +13,8 @@ app = typer.Typer()
 
 @app.command()
 def ui(
-    port: int = typer.Option(
-        0, "--port", min=0, max=65535, show_default=False, metavar="PORT", help="The port on this machine."
-    ),
-    browser: bool = typer.Option(True, help="Open the browser."),
+    port: int = shared.PORT,
+    browser: bool = shared.BROWSER,
     as_json: bool = shared.JSON,
 ) -> None:
     """Open a page with GPUs, the queue, runs, endpoints and usage.

@@ -11,7 +11,7 @@ from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.text import count_of
-from mlops_infra.errors import Declined, UsageError
+from mlops_infra.errors import UsageError
 
 if TYPE_CHECKING:
     from mlops_infra.client.runs.remove import Removed
@@ -92,7 +92,5 @@ def _shared_text(planned: Removed) -> str:
 def _confirm(screen: Screen, plan: str, *, yes: bool) -> None:
     if yes:
         screen.say(f"{plan}.")
-    elif not screen.can_ask:
-        raise UsageError(plan, remedy="Add --yes.")
-    elif not screen.agrees(f"{plan}.\nDelete them permanently?"):
-        raise Declined
+    else:
+        screen.confirm(f"{plan}.\nDelete them permanently?", UsageError(plan, remedy="Add --yes."))

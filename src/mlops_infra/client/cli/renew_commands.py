@@ -6,7 +6,7 @@ import typer
 
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.screen import Screen
-from mlops_infra.errors import Declined, InfraError, UsageError
+from mlops_infra.errors import InfraError, UsageError
 
 app = typer.Typer()
 
@@ -43,7 +43,10 @@ def renew(
         raise InfraError(f"There is no schedule or endpoint {unknown[0]}", remedy="`mlops ps` lists them.")
     chosen = [name for name in is_outdated if is_outdated[name] and (not names or name in names)]
     if chosen and not names and not yes:
-        _confirm(screen, ", ".join(chosen))
+        listed = ", ".join(chosen)
+        screen.confirm(
+            f"Renew {listed}?", UsageError(f"This renews {listed}", remedy="Add --yes, or give their names.")
+        )
     exit_code = 0
     for name in chosen:
         if name in schedules and session.settings.is_outdated:
@@ -63,10 +66,3 @@ def renew(
     lines = [f"{name}: {state}" for name, state in states.items()]
     screen.answer(states, "\n".join(lines) or "No schedule or endpoint runs the programs of an older release.")
     return exit_code
-
-
-def _confirm(screen: Screen, names: str) -> None:
-    if not screen.can_ask:
-        raise UsageError(f"This renews {names}", remedy="Add --yes, or give their names.")
-    if not screen.agrees(f"Renew {names}?"):
-        raise Declined

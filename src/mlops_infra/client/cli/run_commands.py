@@ -11,7 +11,7 @@ import typer
 from mlops_infra.client.base.run_options import seconds_of
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.screen import Screen
-from mlops_infra.errors import Declined, InfraError, UsageError
+from mlops_infra.errors import InfraError, UsageError
 
 app = typer.Typer()
 
@@ -108,7 +108,7 @@ def open_port(
         help="The port on this machine. Default: the same, or else any free one.",
     ),
     rank: int = typer.Option(0, "--rank", min=0, metavar="N", help="The node rank in a distributed run."),
-    browser: bool = typer.Option(True, help="Open the browser."),
+    browser: bool = shared.BROWSER,
     as_json: bool = shared.JSON,
 ) -> None:
     """Forward a port of a run or notebook to this machine, for TensorBoard and the like.
@@ -254,10 +254,8 @@ def stop(
     serious += (f"the schedule {name}" for name in schedules)
     serious += (f"{run.person}'s {run.id}" for run in found if run.person != session.login.person and not run.has_ended)
     if serious and not yes:
-        if not screen.can_ask:
-            raise UsageError(f"This ends {', '.join(serious)}", remedy="Add --yes.")
-        if not screen.agrees(f"End {', '.join(serious)}?"):
-            raise Declined
+        listed = ", ".join(serious)
+        screen.confirm(f"End {listed}?", UsageError(f"This ends {listed}", remedy="Add --yes."))
     # All get their signal before the first is waited for.
     stopped = [each for run in found for each in runs.stop_with_children(session, run)]
     stopped += (run for name in schedules for run in client.remove_schedule(name))

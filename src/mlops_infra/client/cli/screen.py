@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.client.base.log_decoder import LogDecoder
 from mlops_infra.common.durations import age_text
-from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.errors import Declined, ExitCode, InfraError, UsageError
 from mlops_infra.terminal.console import is_terminal, style_for, table, width, write, write_json, write_output
 
 if TYPE_CHECKING:
@@ -59,6 +59,13 @@ class Screen:
         write(sys.stderr, f"\n{question} [y/N] ")
         return sys.stdin.readline().strip().lower() in ("y", "yes")
 
+    def confirm(self, question: str, refusal: UsageError) -> None:
+        """Raises Declined unless the user agrees, and `refusal` if nobody can be asked."""
+        if not self.can_ask:
+            raise refusal
+        if not self.agrees(question):
+            raise Declined
+
     def log(self, name: str, data: bytes) -> None:
         """Shows the next bytes of a pod's log, whose name ends with its rank and a random word."""
         text = self._decoder.text_of(name, data)
@@ -98,7 +105,7 @@ class Screen:
         self.answer({"objects": objects}, "---\n".join(map(to_yaml, objects)).rstrip())
 
     def schedule_table(self, schedules: Sequence[Schedule]) -> str:
-        return "\n".join(table(_schedule_rows(schedules), style_for(sys.stdout)))
+        return table_text(_schedule_rows(schedules))
 
     def listing(
         self,
@@ -138,7 +145,11 @@ class Screen:
             ("CALLER", "KEYS"),
             *((caller.name, "new and old" if caller.has_old_key else "one") for caller in callers),
         ]
-        self.answer({"callers": list(map(asdict, callers))}, "\n".join(table(rows, style_for(sys.stdout))))
+        self.answer({"callers": list(map(asdict, callers))}, table_text(rows))
+
+
+def table_text(rows: Sequence[Sequence[str]]) -> str:
+    return "\n".join(table(rows, style_for(sys.stdout)))
 
 
 def _fitted_table(rows: Sequence[Sequence[str]]) -> list[str]:

@@ -10,7 +10,7 @@ import typer
 from mlops_infra.client.base.run_options import EndpointOptions, Options
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.screen import Screen
-from mlops_infra.errors import Declined, UsageError
+from mlops_infra.errors import UsageError
 
 app = typer.Typer()
 
@@ -145,10 +145,7 @@ def rollback(
     try:
         served = client.rollback(name, to=to, public=public)
     except BecomesPublicError as error:
-        if not screen.can_ask:
-            raise
-        if not screen.agrees(f"{error.brief}.\nRoll back anyway?"):
-            raise Declined from None
+        screen.confirm(f"{error.brief}.\nRoll back anyway?", error)
         served = client.rollback(name, to=error.version, public=True)
     screen.answer(asdict(served), f"{served.url} serves {served.serves} (version {served.version}).")
 

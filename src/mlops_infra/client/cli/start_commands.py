@@ -150,10 +150,8 @@ def notebook(
     image: str = shared.IMAGE,
     experiment: str = shared.EXPERIMENT,
     save_limit: str | None = shared.SAVE_LIMIT,
-    port: int = typer.Option(
-        0, "--port", min=0, max=65535, show_default=False, metavar="PORT", help="The port on this machine."
-    ),
-    browser: bool = typer.Option(True, help="Open the browser."),
+    port: int = shared.PORT,
+    browser: bool = shared.BROWSER,
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from dataclasses import asdict
 
 from mlops_infra.client.base.gpus import Hours, gpu_hours
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import Storage, storage_of
-from mlops_infra.client.cli.screen import Screen
+from mlops_infra.client.cli.screen import Screen, table_text
 from mlops_infra.client.serving.weights_usage import Copy, list_copies
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.contract.store_room import ASK_FOR_ROOM
-from mlops_infra.terminal.console import style_for, table
 
 
 def show_usage(screen: Screen, session: Session, days: int) -> None:
@@ -50,10 +48,6 @@ def show_usage(screen: Screen, session: Session, days: int) -> None:
     screen.answer(shape, "\n\n".join(filter(None, parts)))
 
 
-def _table(rows: Sequence[Sequence[str]]) -> str:
-    return "\n".join(table(rows, style_for(sys.stdout)))
-
-
 def _hours_text(since: str, hours: Sequence[Hours]) -> str:
     if not hours:
         return f"No GPU hours were counted since {since}."
@@ -61,7 +55,7 @@ def _hours_text(since: str, hours: Sequence[Hours]) -> str:
     for row in hours:
         used = (f"{row.used:.2f}", f"{row.used / row.measured:.0%}") if row.measured else ("not measured", "")
         rows.append((row.team, row.person or "(all)", f"{row.held:.2f}", *used))
-    return f"GPU hours since {since}:\n{_table(rows)}"
+    return f"GPU hours since {since}:\n{table_text(rows)}"
 
 
 def _room_text(storage: Storage) -> str:
@@ -85,7 +79,7 @@ def _people_text(storage: Storage) -> str:
     rows = [(person or "(unknown)", size_text(size)) for person, size in storage.people.items()]
     if (rest := storage.artifacts - sum(storage.people.values())) > 0:
         rows.append(("(code, served versions and others)", size_text(rest)))
-    return _table([("PERSON", "STORED"), *rows])
+    return table_text([("PERSON", "STORED"), *rows])
 
 
 def _weights_text(copies: Sequence[Copy]) -> str:
@@ -93,7 +87,7 @@ def _weights_text(copies: Sequence[Copy]) -> str:
         return ""
     rows = [("STORED", "USED BY", "COPY OF WEIGHTS")]
     rows += ((size_text(copy.bytes), ", ".join(copy.used_by) or "nothing", f"{copy.url}/") for copy in copies)
-    return f"{_table(rows)}\nTo delete a copy that nothing uses: aws s3 rm --recursive URL"
+    return f"{table_text(rows)}\nTo delete a copy that nothing uses: aws s3 rm --recursive URL"
 
 
 def _runs_text(storage: Storage) -> str:
@@ -104,6 +98,7 @@ def _runs_text(storage: Storage) -> str:
         name = f"{run.name} (deleted in MLflow)" if run.deleted else run.name
         rows.append((run.id or run.mlflow_run, run.person, size_text(run.bytes), name))
     return (
-        f"{_table(rows)}\n`mlops rm ID [PATH]` deletes a run's files, and keeps its metrics. For models and artifacts\n"
+        f"{table_text(rows)}\n`mlops rm ID [PATH]` deletes a run's files, and keeps its metrics. "
+        "For models and artifacts\n"
         "that were logged to MLflow, delete them there, and ask your administrator for `mlops-infra ml collect`."
     )

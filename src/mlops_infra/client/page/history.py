@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from mlops_infra.client.runs.runs import Run, run_in_mlflow
+from mlops_infra.client.runs.runs import Run, run_in_mlflow, search_runs
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.common.tracking import Tracking
@@ -29,14 +29,6 @@ class Page:
     seconds: dict[str, int]
     """By id, the time from the submission of a run to its end."""
     older: str
-
-
-def search_runs(tracking: Tracking, experiments: Sequence[str], condition: str, most: int) -> list[Json]:
-    """Returns the newest runs of MLflow that meet a condition."""
-    if not experiments:
-        return []
-    asked = {"filter": condition, "order_by": ["start_time DESC"], "max_results": most}
-    return list(tracking.post("runs/search", experiment_ids=experiments, **asked).get("runs", ()))
 
 
 def read_page(tracking: Tracking, experiments: Sequence[str], text: str, cursor: str) -> Page:

@@ -11,12 +11,12 @@ from threading import Lock
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.page.reads import Reads
+from mlops_infra.client.runs.follow import running_pods
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common import log
 from mlops_infra.pod.common.tracking import LOG_PART, log_name
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.jobs import ID, has_ended
 
 MOST_BYTES = 2**17
 MOST_LINES = 1000
@@ -119,7 +119,8 @@ class Logs:
         listing = self._reads.get(("logs", run.id, run.state), lambda: list(session.tracking.entries(folder)), 5)
         pods = {}
         if not run.has_ended:
-            pods = self._reads.get(("pods", run.id), lambda: self._running_pods(run)).result()
+            running = self._reads.get(("pods", run.id), lambda: running_pods(session, run)).result()
+            pods = {log_name(pod): pod["metadata"]["name"] for pod in running}
         is_followed = may_connect and bool(pods)
         # A running pod can be followed without MLflow.
         stored = listing.reading(0.3).data if is_followed else listing.result()
@@ -143,11 +144,6 @@ class Logs:
             **tail.shown(),
         }
 
-    def _running_pods(self, run: Run) -> dict[str, str]:
-        """Returns their names, by the names of their logs."""
-        pods = self._session.items("pods", f"{ID}={run.id}")
-        return {log_name(pod): pod["metadata"]["name"] for pod in pods if _is_running(pod)}
-
     def _tail(self, folder: str) -> Tail:
         with self._lock:
             oldest = time.time() - 10 * UNWATCHED_SECONDS
@@ -155,7 +151,3 @@ class Logs:
             tail = self._tails.setdefault(folder, Tail(self._session, folder))
             tail.asked = time.time()
             return tail
-
-
-def _is_running(pod: Json) -> bool:
-    return bool(pod["spec"].get("nodeName")) and not has_ended(pod)

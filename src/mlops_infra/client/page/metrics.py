@@ -6,8 +6,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
-from mlops_infra.client.page.history import search_runs
-from mlops_infra.client.runs.runs import Run
+from mlops_infra.client.runs.runs import Run, search_runs
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.jobs.trials import Trial

@@ -26,6 +26,12 @@ from mlops_infra.pod.contract.names import RESULT
 from mlops_infra.pod.jobs.last_files import needs_somebody
 
 
+def running_pods(session: Session, run: Run) -> list[Json]:
+    """Returns those pods of a run that have a node, and have not ended."""
+    pods = session.items("pods", f"{ID}={run.id}")
+    return [pod for pod in pods if pod["spec"].get("nodeName") and not has_ended(pod)]
+
+
 def _is_refusal(error: Exception) -> bool:
     return isinstance(error, RequestError) and 0 < error.status < 500
 
@@ -168,8 +174,7 @@ class Follower:
             self.run = run_of(job)
         elif not self.run.has_ended:
             self.run = replace(self.run, state="stopped", reason="")
-        pods = self.session.items("pods", f"{ID}={self.run.id}")
-        self.pods = [pod for pod in pods if pod["spec"].get("nodeName") and not has_ended(pod)]
+        self.pods = running_pods(self.session, self.run)
         names = {log_name(pod): pod["metadata"]["name"] for pod in self.pods}
         for name in self._streams.keys() - names.keys():
             self.show_stored()

@@ -18,7 +18,6 @@ from mlops_infra.client.base.login import home
 from mlops_infra.client.project.files import lenient_text_of, path_of
 from mlops_infra.client.project.plan import shell_text
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.order import Inside
 from mlops_infra.pod.contract.recipe import StoredClient
 from mlops_infra.pod.jobs.children import derived_id
@@ -84,9 +83,6 @@ class ClientArchive:
                 preferred.append(f"{name}=={version(name)}")
         path = f"{experiment_id}/clients/{hashlib.sha256(self.content).hexdigest()}.zip"
         return StoredClient(path=path, packages=list(PACKAGES), preferred=preferred, mlflow_url=mlflow_url)
-
-    def store(self, tracking: Tracking, path: str) -> None:
-        tracking.upload(path, self.content)
 
 
 def next_child_id(outer: Inside, *request: object) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import socket
 from contextlib import suppress
 
@@ -10,6 +9,7 @@ from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.forwarding import Forwarding, open_local_port
 from mlops_infra.pod.common.environment import CODE
 from mlops_infra.pod.common.web import RequestError, Server
+from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.watchdogs.idle import JUPYTER_PORT
 
 PACKAGES = ("jupyterlab", "pip")
@@ -29,7 +29,7 @@ class Forward:
 
     def __init__(self, follower: Follower, listener: socket.socket) -> None:
         self._follower, session = follower, follower.session
-        token = base64.b64decode(session.api("GET", f"secrets/{follower.run.job}")["data"]["JUPYTER_TOKEN"]).decode()
+        token = texts_of(session.api("GET", f"secrets/{follower.run.job}"))["JUPYTER_TOKEN"]
         self._forwarding = Forwarding(session, listener, JUPYTER_PORT, lambda: follower.pods)
         self._jupyter = Server(self._forwarding.url, f"token {token}")
         self.url = f"{self._jupyter.url}/lab?token={token}"

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from mlops_infra.client.base.login import home, outer_run
-from mlops_infra.client.base.run_options import Options
+from mlops_infra.client.base.run_options import Options, check_type, check_words
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.as_of import COMMIT
 from mlops_infra.client.project.assignments import conceal_values, shown_command
@@ -19,11 +19,13 @@ from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.env_files import NO_ENV_FILES, EnvFiles
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.files import scripts_among
-from mlops_infra.client.project.laptop import notices_about_laptop
+from mlops_infra.client.project.laptop_paths import notices_about_paths
+from mlops_infra.client.project.laptop_tools import notices_about_tools
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
 from mlops_infra.client.project.tree import Tree, read_tree
 from mlops_infra.client.project.typed_command import for_gpus, understood
 from mlops_infra.client.project.unsent import notices_about
+from mlops_infra.client.project.unsent_settings import notices_about_readers
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.runs.credentials import with_stored_credentials
 from mlops_infra.client.runs.images import refuse_deleted_image
@@ -42,8 +44,10 @@ from mlops_infra.pod.jobs.children import locks_of, without_origin
 from mlops_infra.pod.jobs.trials import read_trials
 
 
-def check_request(command: Sequence[str], options: Options, folder: Path, *, again: str, resume: str) -> None:
+def check_request(command: Sequence[str], options: Options, folder: Path, *, again: str = "", resume: str = "") -> None:
     """Raises UsageError unless these arguments of `mlops run` go together."""
+    check_words("the command", command)
+    check_type("options", options, Options, "Options(…)")
     is_changed = options.changes_environment or options.experiment
     if again and resume:
         raise UsageError("--again cannot be combined with --resume", remedy=f"To resume: mlops run --resume {resume}")
@@ -126,8 +130,11 @@ def submission_of_tree(
         if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
             name_missing_imports(tree, command.words, plan, say)
         recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
-    for notice in notices_about_laptop(tree, recipe, env_files):
+    for notice in (*notices_about_paths(tree, recipe), *notices_about_tools(tree, recipe)):
         say(notice)
+    if env_files.paths:
+        for notice in notices_about_readers(tree, recipe.command):
+            say(notice)
     if not is_release:
         recipe = replace(recipe, tags=recipe.tags | env_files.tags())
     usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()

@@ -26,7 +26,7 @@ from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, artifact_path, experiment_ids, tags_of
+from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, Tracking, artifact_path, experiment_ids, tags_of
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.contract.folders import CLAIM_PREFIX
@@ -45,6 +45,7 @@ from mlops_infra.pod.contract.names import ABOUT, ORDER
 from mlops_infra.pod.contract.notes import Note, read_notes
 from mlops_infra.pod.contract.order import Result
 from mlops_infra.pod.contract.recipe import WITH_PROGRAM
+from mlops_infra.pod.contract.store_needs import UNFINISHED_PODS
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
 from mlops_infra.pod.jobs.objects import GRACE
@@ -53,7 +54,6 @@ from mlops_infra.pod.jobs.sweep import PROGRESS
 ENDPOINT_TAG, RESUMES_TAG = "mlops.endpoint", "mlops.resumes"
 SAVING_GOES_ON = "Ctrl-C ends only the wait, and not the saving."
 _DUE = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
-_UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +176,7 @@ def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
     notes = notes_by_run(session)
     pods = []
     if not all(map(has_job_ended, jobs)):
-        pods = session.items("pods", fieldSelector=_UNFINISHED)
+        pods = session.items("pods", fieldSelector=UNFINISHED_PODS)
     pods_by_run: dict[str, list[Json]] = {}
     for pod in pods:
         pods_by_run.setdefault(pod["metadata"].get("labels", {}).get(ID, ""), []).append(pod)
@@ -215,7 +215,7 @@ def with_reasons(session: Session, jobs: Sequence[Json], pods: list[Json] | None
     if not (waiting := [job for job, run in zip(jobs, runs, strict=True) if run.state == "waiting"]):
         return runs
     if pods is None:
-        pods = session.items("pods", fieldSelector=_UNFINISHED)
+        pods = session.items("pods", fieldSelector=UNFINISHED_PODS)
     own = [pod for pod in map(Pod, pods) if "deletionTimestamp" not in pod.metadata]
     reasons, board = {}, session.published("mlops-queue")
     if any(job["spec"].get("suspend") for job in waiting):
@@ -300,18 +300,19 @@ def find_run(session: Session, name: str) -> Run:
     )
 
 
+def search_runs(tracking: Tracking, experiments: Sequence[str], condition: str, most: int) -> list[Json]:
+    """Returns the newest runs of MLflow that meet a condition."""
+    if not experiments:
+        return []
+    asked = {"filter": condition, "order_by": ["start_time DESC"], "max_results": most}
+    return list(tracking.post("runs/search", experiment_ids=experiments, **asked).get("runs", ()))
+
+
 def _search(session: Session, condition: str) -> list[Run]:
     """Returns the runs of `mlops` as MLflow has recorded them, the newest first."""
-    if not (experiments := experiment_ids(session.tracking)):
-        return []
-    asked = {
-        "filter": f"{condition} and tags.`mlops.kind` like '%'",
-        "order_by": ["start_time DESC"],
-        "max_results": 100,
-    }
-    return list(
-        map(run_in_mlflow, session.tracking.post("runs/search", experiment_ids=experiments, **asked).get("runs", ()))
-    )
+    tracking = session.tracking
+    found = search_runs(tracking, experiment_ids(tracking), f"{condition} and tags.`mlops.kind` like '%'", 100)
+    return list(map(run_in_mlflow, found))
 
 
 def _named(session: Session, name: str) -> Run | None:

@@ -150,13 +150,10 @@ def extra_starter(cron_job: Json) -> Json:
         "uid": about["uid"],
         "controller": True,
     }
-    metadata = {
-        "name": f"{about['name']}-{int(time.time())}",
-        "labels": template["metadata"]["labels"],
-        "annotations": {BY_HAND: "manual"},
-        "ownerReferences": [owner],
-    }
-    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": template["spec"]}
+    name = f"{about['name']}-{int(time.time())}"
+    starter = objects.manifest("Job", name, template["metadata"]["labels"], spec=template["spec"])
+    starter["metadata"] |= {"annotations": {BY_HAND: "manual"}, "ownerReferences": [owner]}
+    return starter
 
 
 @explaining()
@@ -175,7 +172,7 @@ def renew_schedule(session: Session, name: str) -> None:
     if recipe.client:
         archive = ClientArchive.of_this_release()
         client = archive.description(order.identity.experiment_id, recipe.client.mlflow_url)
-        archive.store(session.tracking, client.path)
+        session.tracking.upload(client.path, archive.content)
         recipe = replace(recipe, client=client)
     order = replace(order, recipe=recipe)
     step = {"op": "replace", "path": "/spec/jobTemplate", "value": job_template(order, settings)}

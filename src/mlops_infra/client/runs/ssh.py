@@ -84,7 +84,8 @@ class Target:
             if file.suffix.split("-")[1] not in living:
                 file.unlink(missing_ok=True)
         entry = "\n  ".join((f"Host {self.host}", *self._options()))
-        _replace(folder / f"{self.session.namespace}.{self.host}", f"{entry}\n".encode())
+        # ssh refuses a file that others can write.
+        write_atomically(folder / f"{self.session.namespace}.{self.host}", f"{entry}\n".encode(), 0o600)
         include(config := Path.home() / ".ssh/config", folder)
         return config
 
@@ -141,9 +142,4 @@ def include(config: Path, folder: Path) -> None:
     config.parent.mkdir(mode=0o700, exist_ok=True)
     line, before = f'Include "{quoted}/*"'.encode(), config.read_bytes() if config.exists() else b""
     if line not in before.splitlines():
-        _replace(config.resolve(), b"%s\n%s" % (line, before.removeprefix(b"\xef\xbb\xbf")))
-
-
-def _replace(file: Path, content: bytes) -> None:
-    """Replaces a file with one that has the mode 0600, because ssh refuses one that others can write."""
-    write_atomically(file, content, 0o600)
+        write_atomically(config.resolve(), b"%s\n%s" % (line, before.removeprefix(b"\xef\xbb\xbf")), 0o600)

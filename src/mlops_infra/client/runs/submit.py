@@ -13,7 +13,7 @@ from functools import cached_property
 
 from mlops_infra.client.base.folders import nodes_with, refuse_unusable_folders
 from mlops_infra.client.base.gpu_types import choose_gpus, gpu_types
-from mlops_infra.client.base.gpus import refuse_without_queue, used_on_nodes
+from mlops_infra.client.base.gpus import used_on_nodes
 from mlops_infra.client.base.room import Taken, platform_requests, refuse_without_room, with_companions
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
 from mlops_infra.client.project.code import Code
@@ -219,8 +219,9 @@ class Submission:
     def draft(self, rollout: Rollout | None = None) -> Json:
         """Returns the Job, without its place in MLflow. Raises InfraError if the platform would not start it."""
         job = self._job(Identity(self.id, self.session.login.person), rollout)
-        if self.recipe.priority != "normal":
-            refuse_without_queue(self.session, "--priority orders the queue")
+        if self.recipe.priority != "normal" and not self.session.settings.has_queue:
+            remedy = "Ask your administrator to set `ml.queue: true` and run `mlops-infra up`."
+            raise InfraError("--priority orders the queue, which this platform lacks", remedy=remedy)
         if earlier := self.recipe.resumes:
             # `--again` starts from the same files as the run that it repeats.
             check_not_removed(self.session, earlier.id, earlier.artifacts, lambda _: None)
@@ -289,7 +290,7 @@ class Submission:
             if self.client:
                 stored = self.client.description(experiment_id, self.session.login.mlflow_url)
                 self.recipe = replace(self.recipe, client=stored)
-                uploads.append(pool.submit(self.client.store, tracking, stored.path))
+                uploads.append(pool.submit(tracking.upload, stored.path, self.client.content))
             own = Identity(self.id, self.session.login.person, experiment_id=experiment_id)
             identity = pool.submit(record, tracking, self.recipe, own)
 

@@ -76,11 +76,6 @@ def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) 
         raise UsageError("--batch is only for MLflow models", remedy="Leave it out.")
 
 
-def _check_as_of(options: Options, *, is_own: bool) -> None:
-    if options.as_of and not is_own:
-        raise UsageError("--as-of is for your own server", remedy="Pin the packages of a model with --with.")
-
-
 def is_model(words: Sequence[str]) -> bool:
     return len(words) == 1 and words[0].startswith("models:")
 
@@ -124,7 +119,8 @@ class NewVersion:
         options = env_files.add_to(options)
         kept_secrets.update(env_files.secrets)
         check_version(words, replace(endpoint, keep=False), "")
-        _check_as_of(options, is_own=is_own)
+        if options.as_of and not is_own:
+            raise UsageError("--as-of is for your own server", remedy="Pin the packages of a model with --with.")
         serving = _serving(session, name, endpoint, options, is_model=is_model(words))
         if has_one_node:
             serving = replace(serving, usual_cpus=COMPACT_REPLICA_CPUS)
@@ -138,9 +134,7 @@ class NewVersion:
             submission = Submission(session, recipe, say=say, kept_secrets=kept_secrets)
             files = model_files(session, words[0], submission.secret_values().get("HF_TOKEN", "").strip())
             types = gpu_types(submission.nodes, None)
-            engine = engine_for(
-                files, words[1:], recipe, options, session.settings, types, say, _running(session, name)
-            )
+            engine = engine_for(files, words[1:], recipe, options, session.settings, types, say, running)
             submission.recipe = engine.recipe
             warn_about_scaling(recipe, endpoint, say)
             serving = replace(
