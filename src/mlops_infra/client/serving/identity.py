@@ -15,6 +15,11 @@ from mlops_infra.pod.serving.content import digest_of_values
 
 _HIDES_VALUES = "mlops/hides-values"
 """The annotation of the pods of an endpoint whose digests let nobody try values of credentials."""
+_MODEL_START = (
+    "import runpy, sys; sys.path[0] = '/etc/mlops/programs'; "
+    "runpy.run_module('mlops_infra.pod.model_server', run_name='__main__')"
+)
+"""Stands for the start of our model server. Stored digests have this text, so it must not follow the real one."""
 _OF_RECIPE = ("command", "model", "folder", "python", "image", "data", "env", "weights")
 _OF_RESOURCES = ("gpus", "gpu_type", "cpus", "memory")
 _OF_THE_RELEASE = (
@@ -40,6 +45,8 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving, run
     elif submission.command_with_values:
         env = {name: value for name, value in recipe.env.items() if not name.startswith(VALUE_PREFIX)}
         recipe = replace(recipe, command=submission.command_with_values, env=env)
+    if recipe.model:
+        recipe = replace(recipe, command=["python3", "-c", _MODEL_START, recipe.command[-1]])
     fields = asdict(recipe)
     program = {name: fields[name] for name in (*_OF_RECIPE, *_OF_RESOURCES)}
     options = {name: value for name, value in asdict(serving).items() if name not in _OF_THE_RELEASE}
