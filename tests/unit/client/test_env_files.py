@@ -1,5 +1,6 @@
 """`--env-file`, on a platform in memory."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -54,7 +55,7 @@ def test_a_wrong_line_is_refused_by_its_number(client, write, line):
 
 @pytest.mark.parametrize("command", ["run {} true", "notebook {}", "serve --name a --port 8000 {} true"])
 def test_a_missing_file_is_refused(client, write, monkeypatch, capsys, command):
-    monkeypatch.setattr("mlops_infra.client.runs.notebook.listen", lambda _: None)
+    monkeypatch.setattr("mlops_infra.client.runs.notebook.listen", lambda _: nullcontext())
     monkeypatch.chdir(write({}))
     assert mlops(command.format("--env-file none").split()) == 64
     assert "--env-file none cannot be read" in capsys.readouterr().err

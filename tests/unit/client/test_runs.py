@@ -15,6 +15,7 @@ from mlops_infra.client.api import Client, InfraError, Options
 from mlops_infra.client.runs import follow
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.run_logins import renew_logins
+from mlops_infra.client.runs.schedules import store_programs
 from mlops_infra.errors import UnreachableError, UsageError
 from mlops_infra.pod.contract.formats import FORMAT
 from mlops_infra.pod.contract.names import RESULT
@@ -117,6 +118,7 @@ def test_a_stopped_run_is_gone_from_the_queue_and_killed_in_mlflow(platform, cli
 
 def test_a_submission_needs_few_round_trips_and_shows_no_secret(platform, client, monkeypatch):
     monkeypatch.setenv("TOKEN", "s3cr3t")
+    store_programs(client.session)  # Only the first submission of a release sends them.
     platform.kubernetes.requests.clear()
     run = start(client, "true", Options(secrets=["TOKEN"]))
     assert (len(platform.kubernetes.requests), platform.mlflow.requests.total()) == (7, 4)
