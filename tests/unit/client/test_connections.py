@@ -1,10 +1,16 @@
 """The connections of the programs in pods: when they are reused, and how their failures are named."""
 
+import ensurepip
+import subprocess
+import sys
 import threading
+import zipfile
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import pytest
 
+from company_ca import make_ca, serve_tls
 from mlops_infra.pod.common import connections
 from mlops_infra.pod.common.s3 import Bucket
 from mlops_infra.pod.common.web import RequestError, Server
@@ -87,3 +93,47 @@ def test_a_failure_is_named_without_the_classes_of_the_library(site, tmp_path):
     site.server_close()
     with pytest.raises(RequestError, match=r"\d: \[Errno \d+\] Connection refused$"):
         Server(site.url).get_once("/")
+
+
+def test_a_refused_certificate_is_explained(tmp_path):
+    with serve_tls(make_ca(), tmp_path) as url, pytest.raises(RequestError, match="unable to get local issuer"):
+        Server(url).get_once("/")
+
+
+DOWNLOAD = """
+import pathlib, sys
+sys.path.insert(0, sys.argv[1])
+import urllib3
+assert urllib3.__version__.startswith("1.26.")
+import mlops_infra.client.api, mlops_infra.pod.node_cache.weights
+from mlops_infra.pod.common.web import RequestError, Server
+folder = pathlib.Path(sys.argv[1])
+try:
+    Server(sys.argv[2], ca_file=str(folder / "trusted.crt")).send("GET", "", to=folder / "file")
+    print((folder / "file").read_text())
+except RequestError as error:
+    print(error.message)
+"""
+
+
+def test_a_projects_urllib3_of_version_1_works_too(site, tmp_path):
+    """The pip that comes with Python has a copy of it."""
+    for wheel in Path(ensurepip.__file__).parent.glob("_bundled/pip-*.whl"):
+        with zipfile.ZipFile(wheel) as files:
+            files.extractall(tmp_path, [name for name in files.namelist() if "/urllib3/" in name])
+    libraries = tmp_path / "pip/_vendor"
+    if not any('"1.26.' in file.read_text() for file in libraries.glob("urllib3/_version.py")):
+        pytest.skip("this Python's pip has no urllib3 1.26")
+    ca = make_ca()
+    (libraries / "trusted.crt").write_text(ca.pem)
+
+    def download(url):
+        return subprocess.check_output([sys.executable, "-c", DOWNLOAD, libraries, url], text=True).strip()
+
+    assert download(f"{site.url}/cut") == "the download was interrupted"
+    with serve_tls(ca, tmp_path) as url:
+        assert download(url) == "hello"
+    with serve_tls(ca, tmp_path, certified_address="192.0.2.1") as url:
+        assert "doesn't match" in download(url)
+    with serve_tls(make_ca(), tmp_path) as url:
+        assert "unable to get local issuer" in download(url)

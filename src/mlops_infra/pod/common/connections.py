@@ -1,4 +1,7 @@
-"""Connections to HTTP servers, which stay open between requests that follow each other closely."""
+"""Connections to HTTP servers, which stay open between requests that follow each other closely.
+
+Inside a run, the Python API of `mlops` gets the project's urllib3, so this also has to work with its version 1.26.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +28,9 @@ class Connections:
     """A pool for several threads. `trust` is needed for https. `uses_proxy` obeys the variables for proxies."""
 
     def __init__(self, trust: ssl.SSLContext | None, *, uses_proxy: bool, follows_redirects: bool = True) -> None:
+        if trust and urllib3.__version__.startswith("1."):  # type: ignore[attr-defined]
+            # It gives Python no IP address to check. Without this flag it checks names and addresses itself.
+            trust.check_hostname = False
         self._trust = trust
         self._uses_proxy = uses_proxy
         self._most_redirects = 10 if follows_redirects else 0
@@ -86,6 +92,7 @@ class Connections:
             assert_same_host=False,
             preload_content=False,
             decode_content=False,
+            enforce_content_length=True,
         )
 
     def _manager(self, proxy: str) -> urllib3.PoolManager:

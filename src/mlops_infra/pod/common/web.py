@@ -160,7 +160,7 @@ def _any_server() -> Server:
 
 
 def _reason(error: Exception) -> str:
-    reason = str(getattr(error, "reason", error))
+    reason = str(error)
     if is_certificate_refused(error) and REFUSED not in reason:
         return f"{REFUSED}: {reason}"
     return reason

@@ -11,7 +11,7 @@ from threading import Event
 from urllib.error import HTTPError
 from urllib.parse import quote
 
-from urllib3 import BaseHTTPResponse
+import urllib3
 
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.tls import client_context
@@ -120,7 +120,7 @@ def _seconds_until_reset(error: HTTPError) -> int:
 
 
 @contextmanager
-def _open(url: str, start: int, end: int) -> Iterator[BaseHTTPResponse]:
+def _open(url: str, start: int, end: int) -> Iterator[urllib3.BaseHTTPResponse]:
     headers = {"Range": f"bytes={start}-{end - 1}"}
     if (token := os.environ.get("HF_TOKEN", "").strip()) and url.startswith("https:"):
         headers["Authorization"] = f"Bearer {token}"
