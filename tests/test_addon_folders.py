@@ -41,6 +41,9 @@ SETTINGS = {
     "doctor/checks/backup.py": "monitoring.backup_max_age",  # the key applies without monitoring too
     "doctor/evidence/prometheus.py": "has_monitoring",  # whether the alerts of other add-ons can be asked for
     "doctor/probes.py": "ingress.component",  # HAProxy's backend
+    "migrations/private_images.py": "ml.running ml.shared_images",  # the migrations of add-ons are in that folder too
+    "migrations/seaweedfs.py": "ml_stores",
+    "migrations/wide_rights.py": "ml.has_object_store ml.registry",
     "mirror/versions.py": "ml_store",  # a mirror also has the store to which a platform would migrate
     "phases/kubeadm/config.py": "metallb.enabled",  # kube-proxy in IPVS mode would answer ARP for its addresses
     "phases/lb/phase.py": "ingress.health_path",

@@ -38,6 +38,7 @@ pytestmark = [
         "cli",
         "*.py",
         "app/*.py",
+        "app/platform",
         "operations",
         "app/report",
         "app/inputs",

@@ -13,14 +13,16 @@ from mlops_infra.pod.common import log
 from mlops_infra.pod.common.environment import headless, shared_part
 from mlops_infra.pod.common.job import RunError, refuse_another_eviction
 from mlops_infra.pod.install.cuda import check_driver
+from mlops_infra.pod.shipping import LIBRARIES
 from mlops_infra.pod.watchdogs import disk
 
 POD = Path(log.__file__).parents[1]
+SHIPPED = sorted([*POD.rglob("*.py"), *POD.with_name("common").glob("*.py")])
 
 
-@pytest.mark.parametrize("file", sorted(POD.rglob("*.py")), ids=lambda file: str(file.relative_to(POD)))
+@pytest.mark.parametrize("file", SHIPPED, ids=lambda file: str(file.relative_to(POD.parent)))
 def test_it_needs_only_python_3_10(file):
-    allowed = sys.stdlib_module_names - {"tomllib"}
+    allowed = sys.stdlib_module_names - {"tomllib"} | set(LIBRARIES)
     allowed |= {"mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
     if file.stem == "tls":
         allowed |= {"truststore"}  # only on macOS and Windows
@@ -28,7 +30,8 @@ def test_it_needs_only_python_3_10(file):
         if isinstance(node, ast.Import):
             assert {one.name.partition(".")[0] for one in node.names} <= allowed
         elif isinstance(node, ast.ImportFrom):
-            assert node.module.startswith("mlops_infra.pod.") or node.module.partition(".")[0] in allowed
+            is_shipped = node.module.split(".")[:2] in (["mlops_infra", "pod"], ["mlops_infra", "common"])
+            assert is_shipped or node.module.partition(".")[0] in allowed
             assert not {one.name for one in node.names} & {"UTC", "Self", "StrEnum", "Never", "chdir", "file_digest"}
 
 

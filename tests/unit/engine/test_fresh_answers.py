@@ -131,7 +131,9 @@ def test_the_api_is_read_on_a_master_where_the_stat_of_the_kubeconfig_fails(tmp_
         assert engine.observe().api_host == "m2"
 
 
-def test_a_step_may_repair_the_webhook_without_which_its_custom_objects_cannot_be_read(world):
+def test_a_step_may_repair_the_webhook_without_which_its_custom_objects_cannot_be_read(world, monkeypatch):
+    monkeypatch.setattr(apply, "PAUSES", (0,) * len(apply.PAUSES))
+
     class Custom(Removed):
         probe = ApiObject("example.test/v1", "Pool", "one")
 

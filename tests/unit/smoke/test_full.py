@@ -272,6 +272,8 @@ def test_the_full_test_uses_the_namespace_of_the_basic_one(
 ) -> None:
     monkeypatch.setattr(smoke_module, "can_reach", lambda *_: True)
     monkeypatch.setattr(smoke_module, "repeat", lambda id, question, patience: ProbeResult(id, "here", True, 0.1))
+    # These hosts never show the log line that the test of the logs waits a minute for.
+    monkeypatch.setattr("mlops_infra.app.smoke.addons.attempts", lambda *_: iter([0.0]))
     places = [full_module.Endpoint("ml-lb", "127.0.0.1", port, "x")]
     monkeypatch.setattr(full_module, "_endpoints", lambda *_: places)
     scripts: list[str] = []
