@@ -18,6 +18,8 @@ UNITS = {
     "us": Decimal("0.000001"),
 }
 """The seconds of each unit."""
+HOW_TO_WRITE = "Write at least one whole second with its unit, such as 30s, 1h30m, 1.5h, 2d or 2w. `m` means minutes."
+"""The remedy for an option whose value is not a duration."""
 _PART = r"(\d{1,20}(?:\.\d{1,9})?) ?([a-z]{1,3}) ?"
 
 

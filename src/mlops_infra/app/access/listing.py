@@ -18,7 +18,7 @@ from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.grant_record import Grant
-from mlops_infra.common.durations import parse_duration
+from mlops_infra.common.durations import HOW_TO_WRITE, parse_duration
 from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
@@ -113,7 +113,7 @@ def parse_span(text: str) -> timedelta:
     """Reads a duration such as `1h30m` or `30d`. Raises UsageError, also for a time that the cluster does not sign."""
     seconds = parse_duration(text)
     if seconds is None:
-        raise UsageError(f"--expires {text}: not a duration", remedy="Write it as 90m, 1h30m, 12h or 30d.")
+        raise UsageError(f"--expires {text}: not a duration", remedy=HOW_TO_WRITE)
     if not SHORTEST.total_seconds() <= seconds <= LONGEST.total_seconds():
         raise UsageError(
             f"--expires {text}: not between 10m and 365d",

@@ -13,7 +13,7 @@ from typing import Literal
 
 from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.common.durations import parse_duration
+from mlops_infra.common.durations import HOW_TO_WRITE, parse_duration
 from mlops_infra.engine.connect import in_threads
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
@@ -145,7 +145,7 @@ def parse_since(text: str) -> timedelta:
     """Returns a duration such as `30s`, `1h30m` or `1d`. Raises UsageError."""
     seconds = parse_duration(text.strip())
     if seconds is None or seconds >= timedelta.max.total_seconds():
-        raise UsageError(f"--since {text}: not a duration", remedy="Use s, m, h or d, like 30s, 10m, 2h or 1d.")
+        raise UsageError(f"--since {text}: not a duration", remedy=HOW_TO_WRITE)
     return timedelta(seconds=seconds)
 
 

@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 from types import UnionType
 from typing import Any, Literal, get_args
 
-from mlops_infra.common.durations import parse_duration
+from mlops_infra.common.durations import HOW_TO_WRITE, parse_duration
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT
 from mlops_infra.pod.contract.recipe import Recipe
@@ -208,7 +208,7 @@ def seconds_of(text: str, option: str) -> int:
     """Returns the seconds of a time span such as `1h30m`. Raises UsageError."""
     seconds = parse_duration(str(text))
     if not seconds or seconds > _LONGEST_DURATION:
-        raise UsageError(f"{option} {text} is not a duration", remedy="Write it as 30s, 90m, 12h or 2d.")
+        raise UsageError(f"{option} {text} is not a duration", remedy=HOW_TO_WRITE)
     return seconds
 
 
