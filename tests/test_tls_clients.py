@@ -38,7 +38,7 @@ CONTEXT_OPTIONS = {
     **{f"httpx.{name}": "verify" for name in ("Client", "AsyncClient", "get", "head", "post", "request", "stream")},
 }
 """The functions that connect, each with its parameter for a context."""
-OWN_CONTEXTS = ("create_default_context", "SSLContext", "urlretrieve", "boto3.client", "kr8s.asyncio.api")
+OWN_CONTEXTS = ("create_default_context", "SSLContext", "urlretrieve", "boto3.client")
 EXCEPTIONS = {
     "common/tls.py": "it makes the context",
     "pod/common/connections.py": "its callers give it the context",
@@ -50,7 +50,7 @@ EXCEPTIONS = {
     "app/user_files/chain.py": "it checks files, and connects to nothing",
     "builds/stand_ins/elk.py": "plain HTTP",
     "client/base/login.py": "it checks files, and connects to nothing",
-    "client/base/session.py": "kr8s trusts only the cluster's CA, without the strict flag",
+    "client/base/streams.py": "api_server.py gives it the context",
     "doctor/outside.py": "it reads a certificate that it does not trust",
     "lab/poll.py": "it asks only whether a server answers",
 }

@@ -7,7 +7,7 @@ import gc
 import os
 import sys
 from itertools import takewhile
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import typer
 
@@ -27,6 +27,7 @@ def run(arguments: list[str]) -> int:
         # As with `mlops-infra`, it may come before the command.
         arguments = [*arguments[1:2], "--json", *arguments[2:]]
     command = command_line()
+    _give_flags_a_default(command)
     if "_MLOPS_COMPLETE" in os.environ:
         command.main([], "mlops")  # The shell asks what can follow, and this ends the process.
     try:
@@ -46,6 +47,14 @@ def run(arguments: list[str]) -> int:
         return known.exit_code
 
 
+def _give_flags_a_default(group: Any) -> None:
+    """Typer's own flags have the default None. To validate that it would import pydantic: a fifth of `ps`."""
+    context = typer.Context(group, **group.context_settings)
+    help_flags = [command.get_help_option(context) for command in (group, *group.commands.values())]
+    for flag in (*group.params, *help_flags):
+        flag.default = False
+
+
 def _explained(error: Exception) -> InfraError:
     from mlops_infra.client.base.failures import explained
     from mlops_infra.terminal.errors import unexpected
@@ -60,7 +69,7 @@ def _explained(error: Exception) -> InfraError:
 
 def main() -> NoReturn:
     gc.set_threshold(100_000, 50, 50)
-    # httpx would load its own command line, with rich: a tenth of the time of `ps`. It works without.
+    # httpx would load its own command line, with rich, which takes long. It works without.
     sys.modules["httpx._main"] = None  # type: ignore[assignment]
     code = run(sys.argv[1:])
     for stream in (sys.stdout, sys.stderr):

@@ -1,5 +1,6 @@
 """The data types of the engine: values only, no I/O."""
 
+from mlops_infra.common.secret import MASK, SHAPES, Secret
 from mlops_infra.core.address import bracketed, https_url
 from mlops_infra.core.change import Action, Change, Handler, Kind, PutFile, Resource, Shell
 from mlops_infra.core.closure import closure_of
@@ -29,7 +30,6 @@ from mlops_infra.core.probe import (
     Unit,
     UnitFact,
 )
-from mlops_infra.core.secret import MASK, SHAPES, Secret
 from mlops_infra.core.text import to_bytes
 from mlops_infra.core.time_limits import IF_SLOW, SCALE, SCALE_VARIABLE, Scaled, scaled
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
+from mlops_infra.common.secret import Secret
 from mlops_infra.core.change import PutFile
 from mlops_infra.core.facts import Facts
 from mlops_infra.core.probe import Probe
-from mlops_infra.core.secret import Secret
 
 __all__ = ["Input", "Inputs", "Operation", "OperationState", "OperationStatus", "Script"]
 

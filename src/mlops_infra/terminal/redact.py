@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from mlops_infra.core.secret import MASK, SHAPES, Secret
+from mlops_infra.common.secret import MASK, SHAPES, Secret
 
 __all__ = ["Redactor", "redact"]
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.core.secret import Secret
+from mlops_infra.common.secret import Secret
 from mlops_infra.transport.known_hosts import HostKey
 from mlops_infra.transport.preconnect import Preconnect
 from mlops_infra.transport.ssh_session import SshSession

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.core.secret import Secret
+from mlops_infra.common.secret import Secret
 from mlops_infra.core.time_limits import IF_SLOW
 from mlops_infra.errors import InfraError
 from mlops_infra.transport.errors import LinkLost, Refused, TimedOut, oversized_answer

@@ -9,7 +9,7 @@ import pytest
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.effective_config import effective_yaml, valid_shape
 from mlops_infra.app.site.secrets import resolve
-from mlops_infra.core.secret import MASK, Secret
+from mlops_infra.common.secret import MASK, Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.sections.secret import MASK as MODEL_MASK

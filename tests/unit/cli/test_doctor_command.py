@@ -22,8 +22,8 @@ from mlops_infra.app.report import overview as picture_module
 from mlops_infra.app.report.overview import Overview
 from mlops_infra.app.status import Status
 from mlops_infra.cli import main as cli
+from mlops_infra.common.secret import MASK
 from mlops_infra.core import Change, Kind, Outcome, Plan, PlannedStep, Shell, StepId, StepResult
-from mlops_infra.core.secret import MASK
 from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
 from mlops_infra.engine.observation import Observation

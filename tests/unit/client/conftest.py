@@ -12,6 +12,7 @@ from stand_in_platform import StandInPlatform
 from stand_in_store import Pod, StandInStore
 
 from mlops_infra.client import api
+from mlops_infra.client.cli import options
 from mlops_infra.pod.node_cache.pruning import Disk
 
 
@@ -76,6 +77,7 @@ def client(platform, write, monkeypatch):
     """The Python API on `platform`, for an empty project. Its notices are in `client.said`."""
     monkeypatch.setattr(api, "current", lambda: platform.login)
     monkeypatch.setattr(api, "Session", lambda _: platform.session())
+    monkeypatch.setattr(options, "session", platform.session)
     said = []
     client = api.Client(write({}), say=said.append)
     client.said = said

@@ -23,7 +23,7 @@ from mlops_infra.common.image_name import ImageName
 from mlops_infra.pod import agent
 from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.jobs import ID
+from mlops_infra.pod.contract.jobs import ID, has_job_ended
 from mlops_infra.pod.contract.names import INSIDE, NOTES_MAP, ORDER, SETTINGS_FILE, SETTINGS_MAP
 from mlops_infra.pod.contract.order import Inside, Order
 from mlops_infra.pod.contract.settings import Settings
@@ -233,6 +233,12 @@ class StandInSession(Session):
             return self.kubernetes(method, what, body, **query)
         except RequestError as error:
             raise ExistsError(error.message) from None
+
+    def rows(self, kind, labels):
+        jobs = self.items(kind, labels)
+        return [
+            {"Name": job["metadata"]["name"], "Status": "Complete" if has_job_ended(job) else "Running"} for job in jobs
+        ]
 
     def start(self, work):
         work.close()

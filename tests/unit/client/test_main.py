@@ -65,10 +65,10 @@ def test_wrong_input_as_text_and_as_json(capsys, line, code, message):
     [(401, "", 1, "mlops login"), (503, "", 4, "Try again"), (0, "CERTIFICATE_VERIFY_FAILED", 1, "--ca")],
 )
 def test_failures_of_mlflow_have_a_remedy(monkeypatch, capsys, status, text, code, remedy):
-    def stand_in_client(screen):
+    def stand_in_session():
         raise RequestError("https://mlflow.invalid", status, text)
 
-    monkeypatch.setattr(options, "client", stand_in_client)
+    monkeypatch.setattr(options, "session", stand_in_session)
     assert run(["ps", "--json"]) == code
     assert remedy in json.loads(capsys.readouterr().out)["error"]["remedy"]
 
@@ -77,7 +77,15 @@ def test_the_help_imports_no_client_library():
     command = [sys.executable, "-Ximporttime", "-c", "from mlops_infra.client.main import main; main()", "--help"]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     assert "notebook" in done.stdout
-    assert {"typer", "kr8s", "httpx", "cryptography"} & set(done.stderr.split()) == {"typer"}
+    assert {"typer", "urllib3", "httpx", "cryptography"} & set(done.stderr.split()) == {"typer"}
+
+
+def test_ps_imports_only_what_it_needs(tmp_path, monkeypatch):
+    monkeypatch.setenv("MLOPS_HOME", str(tmp_path))
+    command = [sys.executable, "-Ximporttime", "-m", "mlops_infra.client", "ps"]
+    imported = set(subprocess.run(command, capture_output=True, text=True, check=False).stderr.split())
+    assert "mlops_infra.client.cli.listing" in imported
+    assert not imported & {"pydantic", "httpx", "asyncio", "mlops_infra.client.project.plan"}
 
 
 def test_the_commands_need_no_module_that_windows_lacks():

@@ -151,4 +151,4 @@ def resolve(requirements, python, *options):
 def test_installing_needs_no_compiler(newest_releases, laptop, python):
     # The fixture has brought the index's lists of files into uv's cache.
     options = ("--python-platform", laptop, "--only-binary", ":all:", "--no-deps", "--offline")
-    assert "kr8s==" in resolve(newest_releases, python, *options)
+    assert "httpx-ws==" in resolve(newest_releases, python, *options)

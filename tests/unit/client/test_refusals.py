@@ -2,7 +2,6 @@
 
 from types import SimpleNamespace
 
-import httpx
 import pytest
 
 from mlops_infra.client.base.session import Session
@@ -14,8 +13,8 @@ def error_for(policy, words):
     message = f'pods "x" is forbidden: {refuser} denied request: {words}'
 
     class Refusing(Session):
-        async def _request(self, *_):
-            return httpx.Response(403, json={"message": message})
+        def _request(self, *_):
+            return 403, {"message": message}
 
     with pytest.raises(InfraError) as caught:
         Refusing(SimpleNamespace(namespace="apps")).api("POST", "pods", {})

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.core.secret import MASK
+from mlops_infra.common.secret import MASK
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.tree import parse_tree
 

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from mlops_infra.common.files import replace_file
-from mlops_infra.core.secret import Secret
+from mlops_infra.common.secret import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.checks.text import control_character
 from mlops_infra.model.limits import SECRET_BYTES

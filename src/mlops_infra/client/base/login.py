@@ -67,7 +67,7 @@ def outer_run() -> Inside | None:
 
 
 def _login_of(outer: Inside) -> Login:
-    """Returns the login of a run. Without a kubeconfig the client of Kubernetes takes the pod's service account."""
+    """Returns the login of a run. Without a kubeconfig its session takes the pod's service account."""
     wanted = ("MLFLOW_TRACKING_",) if outer.has_own_store else ("MLFLOW_TRACKING_", "AWS_")
     variables = {name: value for name, value in present_login().items() if name.startswith(wanted)}
     if outer.team:
@@ -133,7 +133,7 @@ def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
         config = YAML(typ="safe").load(_read(file))
         (cluster,), (user,), (context,) = config["clusters"], config["users"], config["contexts"]
         given = {entry["name"]: entry["extension"] for entry in config.get("extensions") or ()}.get("mlops-infra")
-        # As files: the Kubernetes client would leave a copy of the key in /tmp at each start.
+        # As files, because Python's TLS reads a key from nothing else.
         for part, key, name in (
             (cluster["cluster"], "certificate-authority", "api-ca.crt"),
             (user["user"], "client-certificate", "api.crt"),

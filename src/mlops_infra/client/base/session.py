@@ -2,37 +2,46 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import re
-import ssl
-import warnings
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import cached_property
-from threading import Thread
-from typing import Any, TypeVar
-from urllib.request import getproxies
+from threading import Lock, Thread
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.error import HTTPError
+from urllib.parse import urlencode
 
-import httpx
-import kr8s.asyncio
-
+from mlops_infra import __version__
+from mlops_infra.client.base.api_server import ApiServer, proxy_hint
 from mlops_infra.client.base.login import NEW_GRANT, Login
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.threads import in_background
+from mlops_infra.common.tls import REFUSED
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.kube.sizes import COMPACT
-from mlops_infra.pod.common.api import content_type, path_of
+from mlops_infra.pod.common.api import ONLY_METADATA, content_type, path_of
+from mlops_infra.pod.common.connections import Connections
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.formats import NewerFormatError
 from mlops_infra.pod.contract.names import SETTINGS_FILE, SETTINGS_MAP
 from mlops_infra.pod.contract.settings import Settings
 
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+    from mlops_infra.client.base.streams import Streams
+
 UPGRADE = "Ask your administrator for the wheel from `mlops-infra access client`, then run: uv tool install WHEEL"
 UPGRADE_PLATFORM = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
 _REFUSED_BY_POLICY = re.compile(r"ValidatingAdmissionPolicy 'mlops-infra-\S+' with binding \S+ denied request: (.+)")
+_AS_TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1"
+_LONGEST_REQUEST = 30
+_STARTING = Lock()
+"""Keeps two threads from giving one session two event loops."""
 _Result = TypeVar("_Result")
 
 
@@ -47,17 +56,11 @@ class ExistsError(InfraError):
 class Session:
     """The connections of one login.
 
-    The client of Kubernetes is asynchronous. It has a thread of its own, so that Ctrl-C interrupts no request.
-    It also sends the ordinary requests, because the pods' HTTP client knows neither SOCKS nor a kubeconfig.
+    Several threads may send requests at once. WebSockets and watches are asynchronous, in a thread of their own.
     """
 
     def __init__(self, login: Login) -> None:
         self.login, self.namespace = login, os.environ.get("MLOPS_NAMESPACE") or login.namespace
-        self._loop = asyncio.new_event_loop()
-        self._client: Any = None
-        Thread(target=self._loop.run_forever, daemon=True).start()
-        # Only stable APIs are used.
-        warnings.filterwarnings("ignore", "Kubernetes version")
 
     @cached_property
     def tracking(self) -> Tracking:
@@ -101,7 +104,10 @@ class Session:
         return replace(self.login, namespace=self.namespace)
 
     def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
-        return asyncio.run_coroutine_threadsafe(work, self._loop)
+        import asyncio
+
+        with _STARTING:
+            return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def api(self, method: str, what: str, body: object = None, *, namespace: str | None = None, **query: object) -> Any:
         """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist.
@@ -109,28 +115,14 @@ class Session:
         Raises InfraError. An empty `namespace` stands for all of them.
         """
         path = path_of(self.namespace if namespace is None else namespace, what)
-        try:
-            answer = self.start(self._request(method, path, body, query)).result()
-        except kr8s.ServerError as error:
-            answer = error.response
-        except (httpx.HTTPError, kr8s.APITimeoutError, ssl.SSLError, TimeoutError) as error:
-            raise self._unreachable(str(error) or type(error).__name__) from None
-        content = answer.json() if "json" in answer.headers.get("Content-Type", "") else answer.text
-        if answer.is_success:
-            return content
-        if answer.status_code == 404 and method != "POST":
-            return None
-        message = content.get("message", "") if isinstance(content, dict) else content
-        if answer.status_code >= 500 or answer.status_code == 429:
-            raise self._unreachable(message)
-        if refusal := refusal_in(message):
-            raise refusal
-        if answer.status_code == 401 or (" cannot " in message and answer.status_code == 403):
-            cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
-            raise ForbiddenError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
-        if answer.status_code == 409:
-            raise ExistsError("The platform rejected the request", details=message)
-        raise InfraError("The platform rejected the request", details=message)
+        return self._answer(method, path, body, query, "application/json")
+
+    def rows(self, kind: str, labels: str) -> list[Json]:
+        """Returns the columns that kubectl shows of each object, which are far smaller than the objects."""
+        query = {"labelSelector": labels, "includeObject": "None"}
+        table = self._answer("GET", path_of(self.namespace, kind), None, query, _AS_TABLE)
+        names = [column["name"] for column in table["columnDefinitions"]]
+        return [dict(zip(names, row["cells"], strict=True)) for row in table["rows"] or ()]
 
     def items(self, kind: str, labels: str = "", *, namespace: str | None = None, **query: object) -> list[Json]:
         found = self.api("GET", kind, None, namespace=namespace, labelSelector=labels, **query)
@@ -151,13 +143,13 @@ class Session:
         asked = {"container": container, "command": command, "stdin": "true", "stdout": "true", "stderr": "true"}
         # ssh notices a dead connection itself. During a large copy a ping would be answered too late.
         options = {"params": asked, "subprotocols": ["v5.channel.k8s.io"], "keepalive_ping_interval_seconds": None}
-        return self._client.open_websocket(namespace=self.namespace, url=f"pods/{pod}/exec", **options)
+        return self._streams.websocket(path_of(self.namespace, f"pods/{pod}/exec"), **options)
 
     @asynccontextmanager
     async def connect(self, pod: str, port: int) -> AsyncIterator[Tunnel]:
         """Connects to a port on a pod's loopback, through the API server."""
-        where = {"namespace": self.namespace, "url": f"pods/{pod}/portforward", "params": {"ports": port}}
-        async with self._client.open_websocket(**where) as socket:
+        path = path_of(self.namespace, f"pods/{pod}/portforward")
+        async with self._streams.websocket(path, params={"ports": port}) as socket:
             # Each of the two channels begins with the port's number.
             for _ in range(2):
                 await socket.receive_bytes(20)
@@ -165,6 +157,7 @@ class Session:
 
     def page(self, pod: str, port: int, path: str) -> str:
         """Returns the body of a small page on a pod's loopback. Raises the errors of any layer of the connection."""
+        import asyncio
 
         async def read() -> str:
             async with asyncio.timeout(10), self.connect(pod, port) as tunnel:
@@ -176,21 +169,77 @@ class Session:
 
         return self.start(read()).result()
 
-    async def _request(self, method: str, path: str, body: object, query: Json) -> Any:
-        async with asyncio.timeout(30):
-            if self._client is None:
-                self._client = await kr8s.asyncio.api(kubeconfig=self.login.variables.get("KUBECONFIG"))
-            base, _, last = path.rpartition("/")
-            options = {"params": query, "json": body, "headers": {"Content-Type": content_type(method, body)}}
-            for _ in range(2):
-                async with self._client.call_api(
-                    method, "", base, url=last, raise_for_status=False, **options
-                ) as answer:
-                    if answer.status_code != 401 or "KUBECONFIG" in self.login.variables:
-                        break
-                # The kubelet has renewed the token of this pod.
-                self._client = await kr8s.asyncio.Api(bypass_factory=True)
-            return answer
+    async def watch(self, kind: str, labels: str, on_change: Callable[[], None]) -> None:
+        """Calls `on_change` for each object, and then for each change. It ends or fails with its connection."""
+        query = {"labelSelector": labels, "watch": "true", "resourceVersion": "0"}
+        async with self._streams.get(path_of(self.namespace, kind), query, ONLY_METADATA) as answer:
+            async for _ in answer.raise_for_status().aiter_lines():
+                on_change()
+
+    @cached_property
+    def _server(self) -> ApiServer:
+        return ApiServer.of(self.login)
+
+    @cached_property
+    def _connections(self) -> Connections:
+        server = self._server
+        return Connections(server.context(), uses_proxy=False, proxy=server.proxy, tls_name=server.tls_name)
+
+    @cached_property
+    def _loop(self) -> AbstractEventLoop:
+        import asyncio
+
+        loop = asyncio.new_event_loop()
+        Thread(target=loop.run_forever, daemon=True).start()
+        return loop
+
+    @cached_property
+    def _streams(self) -> Streams:
+        from mlops_infra.client.base.streams import Streams
+
+        return Streams(self._server)
+
+    def _answer(self, method: str, path: str, body: object, query: Json, accept: str) -> Any:
+        # In another thread, Ctrl-C interrupts no request, and ends the wait also on Windows.
+        sent = in_background(lambda: self._request(method, f"{path}?{urlencode(query)}", body, accept))
+        try:
+            status, content = sent.result(_LONGEST_REQUEST)
+        except TimeoutError:
+            raise self._unreachable("timed out") from None
+        if status < 300:
+            return content
+        if status == 404 and method != "POST":
+            return None
+        message = content.get("message", "") if isinstance(content, dict) else content
+        if status >= 500 or status == 429:
+            raise self._unreachable(message)
+        if refusal := refusal_in(message):
+            raise refusal
+        if status == 401 or (" cannot " in message and status == 403):
+            cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
+            raise ForbiddenError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
+        if status == 409:
+            raise ExistsError("The platform rejected the request", details=message)
+        raise InfraError("The platform rejected the request", details=message)
+
+    def _request(self, method: str, target: str, body: object, accept: str) -> tuple[int, Any]:
+        """Returns the status, and the answer's JSON or text. Raises UnreachableError if there is no whole answer."""
+        server = self._server
+        connections = self._connections
+        content = None if body is None else json.dumps(body).encode()
+        headers = server.headers() | {
+            "Accept": accept,
+            "Accept-Encoding": "gzip",
+            "Content-Type": content_type(method, body),
+            "User-Agent": f"mlops/{__version__}",
+        }
+        try:
+            with connections.open(method, server.url + target, content, headers, _LONGEST_REQUEST) as answer:
+                return answer.status, _decoded(answer.read(decode_content=True), answer.headers.get("Content-Type", ""))
+        except HTTPError as error:
+            return error.code, _decoded(error.read(), error.headers.get("Content-Type", ""))
+        except OSError as error:
+            raise self._unreachable(str(error) or type(error).__name__) from None
 
     def _namespaces(self) -> list[str]:
         found = self.items("configmaps", namespace=self.login.team, fieldSelector=f"metadata.name={SETTINGS_MAP}")
@@ -201,13 +250,15 @@ class Session:
 
     def _unreachable(self, details: str) -> UnreachableError:
         brief = f"The Kubernetes API of {self.login.platform} does not answer"
-        if "CERTIFICATE_VERIFY_FAILED" in details:
+        if REFUSED in details:
             brief = f"The server at the API's address does not have a valid certificate of {self.login.platform}"
-        remedy = "Check your network or VPN, and try again."
-        if getproxies().keys() & {"https", "all"}:
-            remedy += " To bypass your proxy, put the API's name or address into NO_PROXY; a range has no effect."
+        remedy = f"Check your network or VPN, and try again.{proxy_hint(self.login)}"
         remedy += " If it lasts, ask your administrator to run `mlops-infra doctor`."
         return UnreachableError(brief, details=details, remedy=remedy)
+
+
+def _decoded(content: bytes, kind: str) -> Any:
+    return json.loads(content) if "json" in kind else content.decode(errors="replace")
 
 
 def refusal_in(message: str) -> InfraError | None:

@@ -11,6 +11,7 @@ from mlops_infra.errors import UsageError
 
 if TYPE_CHECKING:
     from mlops_infra.client.api import Client
+    from mlops_infra.client.base.session import Session
     from mlops_infra.client.cli.screen import Screen
 
 JSON = typer.Option(False, "--json", help="Print the result as JSON, and messages to standard error.")
@@ -76,6 +77,14 @@ def client(screen: Screen) -> Client:
     from mlops_infra.client.api import Client
 
     return Client(say=screen.say)
+
+
+def session() -> Session:
+    """Returns the connections of the stored login, for a command that should not wait for the client's imports."""
+    from mlops_infra.client.base.login import current
+    from mlops_infra.client.base.session import Session
+
+    return Session(current())
 
 
 def given_or_last_run(given: str | None, client: Client, screen: Screen) -> str:

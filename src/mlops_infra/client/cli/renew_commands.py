@@ -29,7 +29,8 @@ def renew(
     if replace and not names:
         raise UsageError("--replace needs the names of the endpoints that may pause")
     from mlops_infra.client.base.session import UPGRADE_PLATFORM
-    from mlops_infra.client.runs.schedules import list_schedules, renew_schedule
+    from mlops_infra.client.runs.schedule_renewal import renew_schedule
+    from mlops_infra.client.runs.schedules import list_schedules
     from mlops_infra.client.serving.endpoints import list_endpoints
     from mlops_infra.client.serving.renewal import renew_endpoint
 

@@ -27,26 +27,10 @@ def ps(
     as_json: bool = shared.JSON,
 ) -> None:
     """List runs, notebooks, schedules and endpoints. Shows each run's load, or why it is waiting."""
-    from mlops_infra.client.base.cards import list_cards
-    from mlops_infra.client.base.folders import list_folders
-    from mlops_infra.client.base.gpus import gpu_queue
-    from mlops_infra.client.runs.runs import all_runs, own_jobs, under_way
-    from mlops_infra.client.runs.schedules import list_schedules
-    from mlops_infra.client.serving.endpoints import list_endpoints
-    from mlops_infra.client.serving.unready import unready_reasons
+    from mlops_infra.client.cli.listing import show_all, show_under_way
 
-    screen = Screen(as_json=as_json)
-    session = shared.client(screen).session
-    jobs = own_jobs(session)
-    runs = all_runs(session, jobs)
-    if not all_:
-        runs = under_way(runs)
-    gpus = None
-    if all_:
-        gpus = gpu_queue(session, jobs) | {"cards": list(map(asdict, list_cards(session).cards))}
-    folders = list_folders(session) if all_ else None
-    endpoints = list_endpoints(session)
-    screen.listing(runs, endpoints, gpus, list_schedules(session), folders, unready=unready_reasons(session, endpoints))
+    show = show_all if all_ else show_under_way
+    show(Screen(as_json=as_json), shared.session())
 
 
 @app.command()

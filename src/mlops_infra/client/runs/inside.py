@@ -25,14 +25,14 @@ from mlops_infra.pod.shipping import zip_files
 
 PACKAGES = (
     "typer>=0.29",
-    "kr8s>=0.20",
+    "httpx-ws>=0.7",
     "httpx[socks]>=0.28",
     "packaging>=24",
     "ruamel.yaml>=0.18",
     "cronsim>=2.6",
     "python-dotenv>=1.0",
     "poetry-core>=2.0",
-    "urllib3>=2.6,<2.9",
+    "urllib3[socks]>=2.6,<2.9",
 )
 """Those of our dependencies that `mlops` needs inside a run."""
 _PARTS = (

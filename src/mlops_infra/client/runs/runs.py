@@ -22,6 +22,7 @@ from mlops_infra.client.runs.run_load import load_fields
 from mlops_infra.client.runs.waiting_files import is_silent, most_pressing, notes_by_run, remedy_for
 from mlops_infra.common.durations import span_text
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.threads import in_background
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
@@ -173,7 +174,21 @@ def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
 
 def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
     """Returns the runs of these Jobs, and the stopped ones that have left files on a node."""
+    return _runs_of(session, jobs, notes_by_run(session))
+
+
+def runs_under_way(session: Session) -> list[Run]:
+    """Returns what `under_way` leaves of all runs, without fetching the Jobs of the others."""
+    rows = in_background(lambda: session.rows("jobs", ID))
     notes = notes_by_run(session)
+    ids = {row["Name"].rpartition("-")[2] for row in rows.result() if row.get("Status") not in ("Complete", "Failed")}
+    # Somebody may have put the label on a Job with any name.
+    ids = set(filter(str.isalnum, ids | notes.keys()))
+    jobs = own_jobs(session, f"{ID} in ({','.join(sorted(ids))})") if ids else []
+    return under_way(_runs_of(session, jobs, notes))
+
+
+def _runs_of(session: Session, jobs: Sequence[Json], notes: Mapping[str, list[Note]]) -> list[Run]:
     pods = []
     if not all(map(has_job_ended, jobs)):
         pods = session.items("pods", fieldSelector=UNFINISHED_PODS)
@@ -253,9 +268,9 @@ def with_reasons(session: Session, jobs: Sequence[Json], pods: list[Json] | None
     return [explained(run) if run.state == "waiting" else run for run in runs]
 
 
-def own_jobs(session: Session) -> list[Json]:
+def own_jobs(session: Session, labels: str = ID) -> list[Json]:
     """Returns the Jobs of `mlops` in the namespace, the oldest first."""
-    jobs = [job for job in session.items("jobs", ID) if ABOUT in job["metadata"].get("annotations", {})]
+    jobs = [job for job in session.items("jobs", labels) if ABOUT in job["metadata"].get("annotations", {})]
     return sorted(jobs, key=lambda job: job["metadata"]["creationTimestamp"])
 
 

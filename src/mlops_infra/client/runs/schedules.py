@@ -1,4 +1,4 @@
-"""The schedules that exist: their state, an extra run, a pause, their renewal, and their end."""
+"""The schedules that exist: their state, an extra run, a pause, and their end."""
 
 from __future__ import annotations
 
@@ -7,16 +7,12 @@ import re
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from zoneinfo import ZoneInfoNotFoundError
 
 from cronsim import CronSimError
 
-from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.session import ExistsError, Session
-from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
-from mlops_infra.client.runs.inside import ClientArchive
-from mlops_infra.client.runs.resuming import without_default_limit
 from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
 from mlops_infra.client.runs.timetable import next_time
 from mlops_infra.common.json_types import Json
@@ -25,7 +21,6 @@ from mlops_infra.pod.contract.jobs import SCHEDULE, STARTS, exit_code_of
 from mlops_infra.pod.contract.names import ORDER, job_name_of
 from mlops_infra.pod.contract.order import Result
 from mlops_infra.pod.contract.programs_release import is_schedule_outdated
-from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import stop_jobs
 from mlops_infra.pod.jobs.schedule import (
@@ -33,12 +28,8 @@ from mlops_infra.pod.jobs.schedule import (
     age_order,
     cron_job_name,
     drop_waiting_starters,
-    job_template,
-    order_in,
     run_id_of,
-    secret_name,
 )
-from mlops_infra.pod.jobs.variables import secret_entries, texts_of, with_values_from
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,40}[a-z0-9])?")
 _LONGEST_START = 300
@@ -85,7 +76,7 @@ def list_schedules(session: Session) -> list[Schedule]:
 
 
 def find_schedule(session: Session, name: str) -> Schedule | None:
-    cron_job = _cron_job(session, name)
+    cron_job = find_cron_job(session, name)
     return _schedule(cron_job, session.items("jobs", f"{STARTS}={name}")) if cron_job else None
 
 
@@ -126,7 +117,7 @@ def start_now(session: Session, name: str, say: Callable[[str], None]) -> Run:
         present = schedule_named(session, name).present
     if present:
         raise InfraError(f"{name} is running already", remedy=f"To follow it: mlops logs -f {present.id}")
-    starter = session.api("POST", "jobs", extra_starter(_cron_job(session, name) or {}))
+    starter = session.api("POST", "jobs", extra_starter(find_cron_job(session, name) or {}))
     path, id_ = f"jobs/{starter['metadata']['name']}", run_id_of(starter)
     say(f"starting {id_}")
     for _ in range(_LONGEST_START):
@@ -156,39 +147,6 @@ def extra_starter(cron_job: Json) -> Json:
     return starter
 
 
-@explaining()
-def renew_schedule(session: Session, name: str) -> None:
-    """Gives its later runs this release's programs and `mlops`. Its id stays, and so its packages and secrets."""
-    schedule_named(session, name)
-    cron_job = _cron_job(session, name)
-    if not cron_job or not is_schedule_outdated(cron_job):
-        return
-    order = order_in(cron_job)
-    recipe = without_default_limit(order.recipe)
-    settings = session.settings
-    store_programs(session)
-    if recipe.env:
-        recipe = _move_values_to_secret(session, recipe, secret_name(order))
-    if recipe.client:
-        archive = ClientArchive.of_this_release()
-        client = archive.description(order.identity.experiment_id, recipe.client.mlflow_url)
-        session.tracking.upload(client.path, archive.content)
-        recipe = replace(recipe, client=client)
-    order = replace(order, recipe=recipe)
-    step = {"op": "replace", "path": "/spec/jobTemplate", "value": job_template(order, settings)}
-    session.api("PATCH", f"cronjobs/{cron_job_name(name)}", [unchanged_since(cron_job), step])
-
-
-def _move_values_to_secret(session: Session, recipe: Recipe, name: str) -> Recipe:
-    """Moves the values of --env to the Secret, for a CronJob that has them in its order."""
-    if (secret := session.api("GET", f"secrets/{name}")) is None:
-        raise InfraError(f"The Secret of {recipe.name} is missing", remedy="Create the schedule again.")
-    recipe = with_credentials_tag(session, with_values_from(recipe, texts_of(secret)))
-    store_credentials(session, recipe)
-    session.api("PATCH", f"secrets/{name}", {"stringData": secret_entries(recipe.env)})
-    return recipe
-
-
 def store_programs(session: Session) -> None:
     """Sends the archive of our programs, unless the namespace has it."""
     with suppress(ExistsError):
@@ -214,7 +172,7 @@ def remove_schedule(session: Session, name: str) -> list[Run]:
     return stopped
 
 
-def _cron_job(session: Session, name: str) -> Json | None:
+def find_cron_job(session: Session, name: str) -> Json | None:
     found = session.api("GET", f"cronjobs/{cron_job_name(name)}") if _NAME.fullmatch(name) else None
     return found if found and SCHEDULE in found["metadata"].get("labels", {}) else None
 

@@ -6,13 +6,11 @@ from typing import Annotated, Any
 
 from pydantic import model_validator
 
+from mlops_infra.common.secret import MASK
 from mlops_infra.model.sections.base import FileName, Section, VariableName
 from mlops_infra.model.sections.values import ANY, PlainText, matches
 
 __all__ = ["MASK", "SecretSource"]
-
-MASK = "********"
-"""The same as `core.secret.MASK`; importing that package would make `validate` 20% slower."""
 
 _VARIABLE = matches(r"[A-Za-z_][A-Za-z0-9_]*", "the name of an environment variable", ANY)
 

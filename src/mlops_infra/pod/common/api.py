@@ -17,6 +17,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.web import Server, address, ignoring
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+ONLY_METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
 GROUPS = {
     "jobs": "batch/v1",
     "cronjobs": "batch/v1",
@@ -45,6 +46,21 @@ def content_type(method: str, body: object) -> str:
     return "application/json-patch+json" if isinstance(body, list) else "application/merge-patch+json"
 
 
+def url_in_cluster() -> str:
+    host = os.environ["KUBERNETES_SERVICE_HOST"]
+    port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
+    return f"https://{address(host, port)}".removesuffix(":443")
+
+
+def account_ca_file() -> str:
+    return str(_ACCOUNT / "ca.crt")
+
+
+def account_authorization() -> str:
+    """Returns the header with the pod's token. It is read for each request, because the kubelet renews it."""
+    return f"Bearer {(_ACCOUNT / 'token').read_text('ascii')}"
+
+
 class Api:
     """A client of the API.
 
@@ -53,10 +69,8 @@ class Api:
     """
 
     def __init__(self, namespace: str = "", retry_seconds: float = 0) -> None:
-        host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT", "443")
-        url = f"https://{address(host, port)}".removesuffix(":443")
         self.namespace = namespace
-        self.server = Server(url, "", str(_ACCOUNT / "ca.crt"), retry_seconds)
+        self.server = Server(url_in_cluster(), "", account_ca_file(), retry_seconds)
 
     def __call__(
         self, method: str, what: str, body: object = None, *, namespace: str | None = None, **query: Any
@@ -105,7 +119,7 @@ class Api:
     def changes(self, path: str, timeout: float) -> list[Json]:
         """Waits for the end of a short watch. Returns its events, whose objects have only their metadata."""
         self._read_token()
-        headers = {"Accept": "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"}
+        headers = {"Accept": ONLY_METADATA}
         return [json.loads(line) for line in self.server.request("GET", path, None, headers, timeout).splitlines()]
 
     @contextmanager
@@ -119,5 +133,4 @@ class Api:
             raise OSError(f"the API responds with {error.code}") from None
 
     def _read_token(self) -> None:
-        """Reads the token for each request, because the kubelet renews it."""
-        self.server.authorization = f"Bearer {(_ACCOUNT / 'token').read_text('ascii')}"
+        self.server.authorization = account_authorization()

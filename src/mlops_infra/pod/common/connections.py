@@ -12,12 +12,14 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http.client import IncompleteRead
-from typing import BinaryIO
+from typing import Any, BinaryIO
 from urllib.error import HTTPError
 from urllib.parse import unquote, urljoin, urlsplit
 from urllib.request import getproxies, proxy_bypass
 
 import urllib3
+
+from mlops_infra.common.tls import client_context
 
 _LONGEST_IDLE = 4
 """Seconds. uvicorn closes a connection after five, and one to a lost node would fail only with its timeout."""
@@ -25,13 +27,28 @@ _MOST_KEPT = 16
 
 
 class Connections:
-    """A pool for several threads. `trust` is needed for https. `uses_proxy` obeys the variables for proxies."""
+    """A pool for several threads. `trust` is needed for https. `uses_proxy` obeys the variables for proxies.
 
-    def __init__(self, trust: ssl.SSLContext | None, *, uses_proxy: bool, follows_redirects: bool = True) -> None:
+    `proxy` is the URL of one for all requests, and may be that of SOCKS, for which pods lack the library.
+    `tls_name` is the name in the server's certificate, if that is not the one in the URL.
+    """
+
+    def __init__(
+        self,
+        trust: ssl.SSLContext | None,
+        *,
+        uses_proxy: bool,
+        follows_redirects: bool = True,
+        proxy: str = "",
+        tls_name: str | None = None,
+    ) -> None:
         if trust and urllib3.__version__.startswith("1."):  # type: ignore[attr-defined]
             # It gives Python no IP address to check. Without this flag it checks names and addresses itself.
             trust.check_hostname = False
-        self._trust = trust
+        self._options: dict[str, Any] = {"maxsize": _MOST_KEPT, "ssl_context": trust}
+        if tls_name:
+            self._options["server_hostname"] = tls_name
+        self._proxy = proxy
         self._uses_proxy = uses_proxy
         self._most_redirects = 10 if follows_redirects else 0
         self._managers: dict[str, urllib3.PoolManager] = {}
@@ -49,6 +66,7 @@ class Connections:
         headers = {name.title(): value for name, value in headers.items()}
         if time.monotonic() - self._last_used > _LONGEST_IDLE:
             self._managers = {}
+            self._last_used = time.monotonic()
         try:
             answer = self._send(method, url, content, headers, timeout)
             for _ in range(self._most_redirects):
@@ -75,9 +93,9 @@ class Connections:
         self, method: str, url: str, content: bytes | BinaryIO | None, headers: Mapping[str, str], timeout: float
     ) -> urllib3.BaseHTTPResponse:
         parts = urlsplit(url)
-        proxy = ""
-        if self._uses_proxy and not proxy_bypass(parts.netloc):
-            proxy = getproxies().get(parts.scheme, "")
+        proxy = self._proxy
+        if self._uses_proxy and not proxy_bypass(parts.netloc) and (named := getproxies().get(parts.scheme)):
+            proxy = f"http://{named.split('://', 1)[-1]}"
         # The manager itself would remove `..` from the path, which can be part of a key in S3.
         pool = self._manager(proxy).connection_from_url(url)
         target = url if proxy and parts.scheme == "http" else url.removeprefix(f"{parts.scheme}://{parts.netloc}")
@@ -98,16 +116,25 @@ class Connections:
     def _manager(self, proxy: str) -> urllib3.PoolManager:
         if known := self._managers.get(proxy):
             return known
-        if proxy:
-            user, _, address = urlsplit(proxy if "://" in proxy else f"//{proxy}").netloc.rpartition("@")
-            login = urllib3.make_headers(proxy_basic_auth=unquote(user, "latin-1") or None)
-            manager: urllib3.PoolManager = urllib3.ProxyManager(
-                f"http://{address}", proxy_headers=login, maxsize=_MOST_KEPT, ssl_context=self._trust
-            )
-        else:
-            manager = urllib3.PoolManager(maxsize=_MOST_KEPT, ssl_context=self._trust)
-        self._managers[proxy] = manager
-        return manager
+        return self._managers.setdefault(proxy, self._new_manager(proxy))
+
+    def _new_manager(self, proxy: str) -> urllib3.PoolManager:
+        if not proxy:
+            return urllib3.PoolManager(**self._options)
+        parts = urlsplit(proxy)
+        user, _, address = parts.netloc.rpartition("@")
+        if parts.scheme.startswith("socks5"):
+            from urllib3.contrib.socks import SOCKSProxyManager
+
+            # With `h` the proxy resolves the name, as it does for kubectl.
+            name, password = (unquote(part) if part else None for part in (parts.username, parts.password))
+            return SOCKSProxyManager(f"socks5h://{address}", name, password, **self._options)
+        login = urllib3.make_headers(proxy_basic_auth=unquote(user, "latin-1") or None)
+        # Without a context of its own, the proxy would have to have a certificate of the server's CA.
+        trust = client_context() if parts.scheme == "https" else None
+        return urllib3.ProxyManager(
+            f"{parts.scheme}://{address}", proxy_headers=login, proxy_ssl_context=trust, **self._options
+        )
 
 
 def _cause_of(error: BaseException) -> OSError:
