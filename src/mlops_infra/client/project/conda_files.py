@@ -57,7 +57,7 @@ def is_conda_file(tree: Tree, path: PurePosixPath) -> bool:
     text = lenient_text_of(tree, path)
     if path.suffix in (".txt", ".in"):
         return bool(re.search(r"(?m)^python=[\d.]+=\w+\s*$", text))
-    return bool(re.search(r"(?m)^\W*dependencies\W*:|^\[.*dependencies\]", text))
+    return bool(re.search(r"(?m)^[^\w\n]*dependencies\W*:|^\[.*dependencies\]", text))
 
 
 def read_conda_file(tree: Tree, path: PurePosixPath, environment: str = "default") -> CondaFile:

@@ -32,7 +32,7 @@ _PLANNED_WITH = ("MLFLOW_EXPERIMENT_NAME", "PYTHONPATH")
 """These decide a run's experiment and its imports, so they have to be in its recipe."""
 _LOCAL_SERVER = re.compile(r"(//|@)(localhost|127\.0\.0\.1)\b")
 _LOGIN_IN_A_VALUE = re.compile(r"(?i)://[^/\s]*@|(password|pwd|token|key|sig)=")
-_RANDOM_VALUE = re.compile(r"(?i)(?=[a-z]*\d)[a-z\d]{20}")
+_RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)[a-z\d]{20}")
 _NAME_OF_A_DIGEST = re.compile(r"(?i)REVISION|COMMIT|SHA|HASH|DIGEST")
 
 

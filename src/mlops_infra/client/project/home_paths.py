@@ -11,7 +11,9 @@ START = r"""(?:^|(?<=[\s"'=,(\[>])|(?<=file://)|(?<=sqlite:///))"""
 REST = r"""(?![\w.@-])[^\s"'`,:;&|<>)\]]*"""
 """What stands before a path, and what follows its first folders."""
 _UNEXPANDED = re.compile(rf"{START}(?:~|\$HOME|\$\{{HOME\}})(?=/\w)({REST})")
-_HOME = r"""(?:\w+\.)*(?:Path\.home\(\)|expanduser\(["']~["']\)|environ\[["']HOME["']\]|getenv\(["']HOME["']\))"""
+_MODULES = r"\b(?<!\w\.)(?:\w+\.)*"
+"""It begins only where a dotted name does. From each later letter, a long word would be read again."""
+_HOME = _MODULES + r"""(?:Path\.home\(\)|expanduser\(["']~["']\)|environ\[["']HOME["']\]|getenv\(["']HOME["']\))"""
 _JOINED = re.compile(rf"""(?:{_HOME}(?=\s*[/+])|join\(\s*{_HOME})((?:\s*[/+,]\s*["'][\w./-]+["'])+)""")
 _FILLS = re.compile(r"(?i)download|mkdir|makedirs|\b(wget|curl)\b")
 _NAME = re.compile(r"""add_argument\(.*?["']--([\w-]+)|^\s*(?:export +|self\.)?(\w+)\s*[:=]""")

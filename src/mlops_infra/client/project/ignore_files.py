@@ -40,7 +40,7 @@ def patterns_from_the_top(texts: Mapping[str, str]) -> Iterator[str]:
         start = "/" if folder == "." else re.sub(r"([*?\[\\])", r"\\\1", f"/{folder}/")
         for line in text.split("\n"):
             sign = "!" if line.startswith("!") else ""
-            pattern = re.sub(r"(?<!\\)\s+$", "", line.removeprefix("!"))
+            pattern = re.sub(r"(?:(?<![\\\s])|(?<=\\\s))\s+$", "", line.removeprefix("!"))
             if line.startswith("#") or not pattern.strip("/"):
                 continue
             if "/" in pattern.removesuffix("/"):

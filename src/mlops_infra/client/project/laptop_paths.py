@@ -15,7 +15,7 @@ from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.contract.recipe import Recipe
 
 _ANY_HOME = r"/(?:home|Users)/\w[\w.@-]*(?=/\w)"
-_NOT_USED = re.compile(r'''(?m)(?<!\S)#.*|"""[\s\S]*?"""|^\s*(source|\.) .*(activate|conda\.sh)''')
+_NOT_USED = re.compile(r'''(?m)(?<!\S)#.*|"""[\s\S]*?"""|^[ \t]*(source|\.) .*(activate|conda\.sh)''')
 """Comments and docstrings, and the activation of an environment, which has a notice of its own."""
 _MOST = 3
 

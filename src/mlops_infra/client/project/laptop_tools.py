@@ -41,7 +41,7 @@ def notices_about_tools(tree: Tree, recipe: Recipe) -> Iterator[str]:
         return
     calls = certain_calls(tree, recipe.command)
     scripts = (lenient_text_of(tree, script) for script in {call.script for call in calls} - {""})
-    text = re.sub(r"(?m)^\s*#.*", "", "\n".join([" ".join(recipe.command), *scripts]))
+    text = re.sub(r"(?m)^[ \t]*#.*", "", "\n".join([" ".join(recipe.command), *scripts]))
     packages = [*recipe.needs.packages, *recipe.needs.conda] if recipe.needs else []
     installed = {re.split(r"[^\w-]", package.rpartition("::")[2])[0] for package in packages}
     if recipe.needs and recipe.needs.source:

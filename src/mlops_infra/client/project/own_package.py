@@ -65,4 +65,4 @@ def builds_modules(tree: Tree, folder: PurePosixPath) -> bool:
 
 def _setup_text(tree: Tree, folder: PurePosixPath) -> str:
     text = "\n".join(lenient_text_of(tree, folder / name) for name in ("setup.py", "setup.cfg"))
-    return re.sub(r"(?m)^\s*#.*", "", text)
+    return re.sub(r"(?m)^[ \t]*#.*", "", text)

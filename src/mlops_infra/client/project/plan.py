@@ -147,7 +147,7 @@ def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Call
     text = shell_text(tree, words)
     if re.search(r"pip3? +install|\buv +(add|sync|run .*--with)", text):
         return
-    scripts = scripts_among(tree, re.findall(r"[\w./-]+\.py\b", text), ".py")
+    scripts = scripts_among(tree, re.findall(r"(?<![\w./-])[\w./-]+\.py\b", text), ".py")
     is_direct = len(words) > 1 and words[0] in ("python", "python3") and path_of(tree, words[1]) in scripts
     # Further words may be its arguments.
     imports = imports_of(tree, [path_of(tree, words[1])] if is_direct else scripts)

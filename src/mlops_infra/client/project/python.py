@@ -79,7 +79,7 @@ def _in_python_version(tree: Tree) -> str:
         # It is often ignored by git, and pyenv may have the name of an environment in it.
         path = tree.root / folder / ".python-version"
         text = decode_leniently(path.read_bytes()) if path.is_file() else ""
-        if found := re.search(r"(?m)^(?:\s*(?:c?python[-@]?)?|[^#\n]*?(?<![\d.])(?=3\.1\d))([23]\.\d+)", text):
+        if found := re.search(r"(?m)^(?:[ \t]*(?:c?python[-@]?)?|[^#\n]*?(?<![\d.])(?=3\.1\d))([23]\.\d+)", text):
             return found[1]
     return ""
 

@@ -97,11 +97,9 @@ class Files(Mapping[str, bytes]):
 
     def remembered(self, what: str, parts: Sequence[Part], compute: Callable[[bytes], _Value]) -> _Value:
         """Returns what `compute` makes of these bytes, without reading them if it has seen them before."""
-        statuses = [self._statuses[part.name] for part in parts]
-        if not self._memory or any(status.st_ctime_ns > self._listed - _RECENT for status in statuses):
+        key = self._key_of(what, parts) if self._memory else ""
+        if not key:
             return compute(self.read(parts))
-        versions = [(status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino) for status in statuses]
-        key = hashlib.sha256(repr((what, parts, versions)).encode(errors="replace")).hexdigest()[:24]
         value: _Value = self._known[key] if key in self._known else compute(self.read(parts))
         self._used[key] = value
         return value
@@ -117,10 +115,23 @@ class Files(Mapping[str, bytes]):
         if self._memory:
             self._memory.unlink(missing_ok=True)
 
+    def _key_of(self, what: str, parts: Sequence[Part]) -> str:
+        """Returns a key that changes with the files of these parts, or nothing if one of them is too young for that."""
+        words = [what]
+        for name, start, size in parts:
+            status = self._statuses[name]
+            if status.st_ctime_ns > self._listed - _RECENT:
+                return ""
+            words.append(
+                f"{name}\0{start} {size} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns} {status.st_ino}"
+            )
+        return hashlib.sha256("\0".join(words).encode(errors="surrogatepass")).hexdigest()[:24]
+
     def _read(self, part: Part) -> bytes:
         if part.name not in self._contents:
             size = self.size_of(part.name)
-            with (self._root / part.name).open("rb") as file:
+            # A Path for each of many files would delay the run.
+            with open(f"{self._root}/{part.name}", "rb") as file:  # noqa: PTH123
                 if size > self._room:
                     file.seek(part.start)
                     return file.read(part.size)

@@ -71,7 +71,7 @@ def notices_about_readers(tree: Tree, command: Sequence[str]) -> Iterator[str]:
 
 def _also_takes_variables(text: str) -> bool:
     """Whether a module merges the file with the environment, or looks for the same name in both."""
-    for line in re.sub(r"(?m)#.*|^\s*from os import .*", "", text).splitlines():
+    for line in re.sub(r"(?m)#.*|^[ \t]*from os import .*", "", text).splitlines():
         if _ALL_VARIABLES.search(line):
             return True
         if re.search(r"\b(environ|getenv)\b", line) and re.search(r"""[\[(](["']\w+["']).*[\[(]\1""", line):

@@ -50,7 +50,7 @@ _IN_PYTHON = re.compile(rf"""(?m)^[^#\n]*([(\[]\s*f?["']mlops(["'],| +(--json +)
 def calls_mlops(tree: Tree, words: Sequence[str]) -> bool:
     """Whether a command, its shell scripts or the Python scripts among its words use `mlops`."""
     text = shell_text(tree, words)
-    paths = (path_of(tree, word) for word in re.findall(r"[\w./-]+\.py\b", text))
+    paths = (path_of(tree, word) for word in re.findall(r"(?<![\w./-])[\w./-]+\.py\b", text))
     scripts = (lenient_text_of(tree, path) for path in paths)
     return bool(_IN_SHELL.search(text)) or any(map(_IN_PYTHON.search, scripts))
 

@@ -6,7 +6,7 @@ import os
 import posixpath
 import re
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -36,12 +36,17 @@ from mlops_infra.client.runs.runs import (
 )
 from mlops_infra.client.runs.submit import Submission, recipe_of
 from mlops_infra.common.image_name import is_pinned
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.jobs import PARENT
 from mlops_infra.pod.contract.names import PYTHON_LOCK
 from mlops_infra.pod.contract.recipe import Needs, Recipe
 from mlops_infra.pod.jobs.children import locks_of, without_origin
 from mlops_infra.pod.jobs.trials import read_trials
+
+_LARGEST_VARIABLE = 127 * 2**10
+"""Linux starts no program with one of 128 KiB."""
+_ALL_VARIABLES = 256 * 2**10
 
 
 def check_request(command: Sequence[str], options: Options, folder: Path, *, again: str = "", resume: str = "") -> None:
@@ -63,6 +68,18 @@ def check_request(command: Sequence[str], options: Options, folder: Path, *, aga
         )
     if not (again or resume or command):
         raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
+
+
+def _refuse_large_variables(env: Mapping[str, str]) -> None:
+    sizes = {name: len(f"{name}={value}".encode(errors="replace")) for name, value in env.items()}
+    remedy = "Put long values into a file of the project."
+    for name, size in sizes.items():
+        if size > _LARGEST_VARIABLE:
+            brief = f"--env {name} has {size_text(size)}, and the limit for one is {size_text(_LARGEST_VARIABLE)}"
+            raise UsageError(brief, remedy=remedy)
+    if (total := sum(sizes.values())) > _ALL_VARIABLES:
+        brief = f"The values of --env have {size_text(total)}, and their limit is {size_text(_ALL_VARIABLES)}"
+        raise UsageError(brief, remedy=remedy)
 
 
 def _index_of(session: Session, recipe: Recipe, env_files: EnvFiles) -> Index:
@@ -112,6 +129,7 @@ def submission_of_tree(
     env_files: EnvFiles = NO_ENV_FILES,
 ) -> Submission:
     """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
+    _refuse_large_variables(recipe.env)
     is_release, typed = recipe.kind == "release", recipe.command
     tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees", secret=env_files.paths)
     command = understood(typed, tree, has_own_image=bool(recipe.image))

@@ -35,7 +35,7 @@ def parse_each(texts: Sequence[str]) -> dict[str, list[str]]:
 
 
 def _expanded(text: str) -> list[str]:
-    if not re.fullmatch(r"[-\d.e]*\.\.[-\d.e]*", text):
+    if ".." not in text or not re.fullmatch(r"[-\d.e]*", text):
         return [text]
     ends = re.fullmatch(r"(-?[0-9]{1,12})\.\.(-?[0-9]{1,12})", text)
     if not ends or not 0 <= int(ends[2]) - int(ends[1]) < MOST_RUNS:
