@@ -17,12 +17,18 @@ from failure_site import configure
 from ml_platforms import ONE_NODE
 from ml_site import ml_platform, up
 from results import publish
-from workbench import SERVER, seconds
+from workbench import seconds
 from workbench_site import ONE_REPLICA, Member
 
 ROUNDS, RUNS = 3, 7
 START, OPEN, NEW = "`mlops run true`, s", "a request on an open connection, ms", "a request with a new connection, ms"
 MOST_ADDED = {START: 1.0, OPEN: 0.3, NEW: 1.0}
+SERVER = """
+    async def app(scope, receive, send):
+        await receive()
+        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"2")]})
+        await send({"type": "http.response.body", "body": b"{}"})
+"""
 
 
 def measure(ada: Member) -> dict[str, float]:
