@@ -1,6 +1,8 @@
-"""What the gateway costs a language model: the first token and the tokens a second, beside the bare llama.cpp.
+"""What the real gateway adds to the first and to the last token of a streamed answer, before a mock engine.
 
-python bench/language_model.py        exit 1: a bound is missed. It needs micromamba.
+python bench/language_model.py [PAIRS]        exit 1: a bound is missed. Only the usual number writes the result.
+
+The time that a real engine needs for a token varies by much more than the gateway adds, and would hide that.
 """
 
 from __future__ import annotations
@@ -8,57 +10,67 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import tempfile
 import time
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 
 import common  # noqa: F401 - it puts the tests' helpers on the path
+import mock_engine
 from results import publish
 
-from local_replica import environment, free_port, local_gateway, process, until
+from local_replica import free_port, local_gateway, process, until
 
-MODEL, LLAMA_CPP, TOKENS, TIMES = "HuggingFaceTB/SmolLM2-135M-Instruct", "llama.cpp=9222=cpu*", 32, 15
-CONVERSION = Path(__file__).parents[1] / "tests/lab/gguf_model.py"
-REQUEST = {"prompt": "1, 2, 3,", "max_tokens": TOKENS, "ignore_eos": True, "temperature": 0, "stream": True}
+PAIRS = 500
+MOST_ADDED = 2
+REQUEST = json.dumps({"prompt": "1, 2, 3,", "max_tokens": mock_engine.TOKENS, "stream": True})
 
 
-def stream(port: int) -> tuple[float, float]:
-    """Returns the milliseconds until the first token, and the tokens a second after it."""
+def stream(port: int) -> list[float]:
+    """Returns the milliseconds until each token, on a new connection."""
     with closing(HTTPConnection("127.0.0.1", port)) as connection:
         began = time.monotonic()
-        connection.request("POST", "/v1/completions", json.dumps(REQUEST), {"Authorization": "Bearer key"})
-        times = [time.monotonic() for line in connection.getresponse() if line.startswith(b"data: {")]
-    if len(times) < TOKENS:
-        return 0, 0
-    return (times[0] - began) * 1000, (TOKENS - 1) / (times[TOKENS - 1] - times[0])
+        connection.request("POST", "/v1/completions", REQUEST, {"Authorization": "Bearer key"})
+        return [(time.monotonic() - began) * 1000 for line in connection.getresponse() if line.startswith(b"data: {")]
 
 
-def main() -> int:
-    with tempfile.TemporaryDirectory() as folder:
-        converter = environment("gguf", ("gguf", "huggingface_hub", "safetensors", "ml_dtypes"))
-        subprocess.run([converter, CONVERSION, MODEL, model := f"{folder}/chat.gguf"], check=True)
-        subprocess.run(
-            ["micromamba", "create", "-qy", "-p", f"{folder}/engine", "-c", "conda-forge", LLAMA_CPP], check=True
-        )
-        port = free_port()
-        engine = [f"{folder}/engine/bin/llama-server", "-m", model, "--port", port, "--threads", 1, "--ctx-size", 2048]
-        with process(engine, port, stderr=subprocess.DEVNULL), local_gateway(port, "engine") as gateway:
-            until(lambda: stream(port)[1])
-            # In turns, so that both meet the same machine.
-            pairs = [(stream(port), stream(gateway.port)) for _ in range(TIMES)]
-    (bare_first, bare_rate), (first, rate) = (map(median, zip(*way, strict=True)) for way in zip(*pairs, strict=True))
+def measure(pairs: int) -> tuple[list[list[float]], list[list[float]]]:
+    """Returns the answers without the gateway and through it. Each way is the first in every other pair."""
+    port = free_port()
+    engine = [sys.executable, mock_engine.__file__, port]
+    with process(engine, port, stderr=subprocess.DEVNULL), local_gateway(port, "engine") as gateway:
+        until(lambda: stream(gateway.port))
+        answers: dict[int, list[list[float]]] = {port: [], gateway.port: []}
+        for pair in range(pairs):
+            for way in sorted(answers, reverse=bool(pair % 2)):
+                answers[way].append(stream(way))
+    assert all(len(answer) == mock_engine.TOKENS for way in answers.values() for answer in way), "tokens are missing"
+    return answers[port], answers[gateway.port]
+
+
+def main(pairs: int = PAIRS) -> int:
+    bare, through = measure(pairs)
     lines = [
-        f"{MODEL} on {LLAMA_CPP} with one thread, over loopback. Medians of {TIMES} answers of {TOKENS} tokens.",
+        f"The engine is a mock, which sends {mock_engine.TOKENS} tokens, {mock_engine.SECONDS_A_TOKEN * 1000:g} ms "
+        f"apart. The gateway is real. Medians of {pairs} pairs of answers, on new connections over loopback.",
         "",
-        f"- first token: {first:.1f} ms through the gateway, and {bare_first:.1f} ms without (bound: 5 more)",
-        f"- tokens a second: {rate:.1f} and {bare_rate:.1f}, which is {rate / bare_rate:.2f}× (bound 0.95)",
+        "| token | mock engine alone, ms | with the gateway, ms | added, ms | middle half of the pairs, ms |",
+        "|---|---|---|---|---|",
     ]
-    publish("language-model", "A language model behind the gateway", lines)
-    return int(first > bare_first + 5 or rate < 0.95 * bare_rate)
+    additions = []
+    for name, index in (("first", 0), ("last", -1)):
+        before = [answer[index] for answer in bare]
+        after = [answer[index] for answer in through]
+        low, added, high = quantiles(new - old for old, new in zip(before, after, strict=True))
+        lines.append(f"| {name} | {median(before):.2f} | {median(after):.2f} | {added:.2f} | {low:.2f} to {high:.2f} |")
+        additions.append(added)
+    lines += ["", f"The bound is {MOST_ADDED} ms more for each."]
+    if pairs == PAIRS:
+        publish("language-model", "The gateway before a mock of a language model", lines)
+    else:
+        print("\n".join(lines))
+    return int(max(additions) > MOST_ADDED)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(*map(int, sys.argv[1:])))

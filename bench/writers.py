@@ -1,6 +1,8 @@
 """Eight runs that save a checkpoint at once, beside eight rclones, and how long MLflow takes for a metric meanwhile.
 
 python bench/writers.py [MIB]        the size of each checkpoint, by default 256; exit 1: a bound is missed
+
+Both ways do the same work: eight runs store a file and end. The clock stops when all have ended and all is stored.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,6 +25,7 @@ from ml_site import ml_platform, running_lab
 from platform_lab import wait_for
 from results import Part, publish
 from snapshots import IMAGE, RCLONE, REMOTE
+from workbench import init_one_server
 from workbench_site import Member
 
 WRITERS = 8
@@ -29,6 +33,8 @@ CURL = 'curl -sf -m 60 --cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$
 API = "$MLFLOW_TRACKING_URI/api/2.0"
 SERVERS = {"Garage": b"garage\0", "MLflow": b"server.serve"}
 """A part of the command line of each server's processes."""
+SAVING = {"rclone": f"{RCLONE} copy ~/.w {REMOTE}/writers/$HOSTNAME", "`mlops`": "mv ~/.w/model.pt outputs"}
+"""The last command of a writer, for each way."""
 
 
 @dataclass
@@ -55,39 +61,34 @@ def cpu_seconds() -> Counter[str]:
     return Counter({name: count // os.sysconf("SC_CLK_TCK") for name, count in ticks.items()})
 
 
-def start_writers(ada: Member, mebibytes: int) -> list[dict[str, str]]:
-    """Each waits for a time in /tmp/rclone to copy its file, and for one in /tmp/mlops to end with it as a result."""
+def start_writer(ada: Member, mebibytes: int, saving: str) -> dict[str, str]:
+    """It makes its file, waits for the time in /tmp/start, saves the file, and ends."""
     script = f"""
-        await() {{ until [ -s /tmp/$1 ] && [ $(date +%s) -ge $(cat /tmp/$1) ]; do sleep 1; done; }}
         mkdir ~/.w; head -c {mebibytes * 2**20} /dev/urandom >~/.w/model.pt; sync ~/.w/model.pt; echo ready
-        await rclone; {RCLONE} copy ~/.w {REMOTE}/writers/$HOSTNAME; echo copied $(date +%s)
-        await mlops; mv ~/.w/model.pt outputs
+        until [ -s /tmp/start ]; do sleep 1; done
+        start=$(cat /tmp/start); until [ $(date +%s) -ge $start ]; do sleep 0.1; done
+        {saving}
     """
-    return [ada.json("run", "-d", "--cpus=0.05", "--time=1h", IMAGE, "sh", "-ec", script) for _ in range(WRITERS)]
+    return ada.json("run", "-d", "--cpus=0.05", "--time=1h", IMAGE, "sh", "-ec", script)
 
 
 def selector(runs: list[dict[str, str]]) -> str:
     return f"-l 'mlops/id in ({','.join(run['id'] for run in runs)})'"
 
 
-def until_all_say(ada: Member, runs: list[dict[str, str]], word: str) -> list[str]:
-    """Returns the lines that begin with the word."""
+def set_start(ada: Member, runs: list[dict[str, str]]) -> int:
+    """Waits until all writers have their files, and returns the second in which they will begin."""
 
-    def lines() -> list[str]:
+    def are_ready() -> bool:
         logs = ada.lab.kubectl(f"-n apps logs {selector(runs)} --all-containers --ignore-errors")
-        return [line for line in logs.splitlines() if line.startswith(word)]
+        return logs.splitlines().count("ready") == WRITERS
 
-    wait_for(lambda: len(lines()) == WRITERS, 1800, 10)
-    return lines()
-
-
-def release(ada: Member, runs: list[dict[str, str]], step: str) -> int:
-    """Lets all writers begin a step in the same second, and returns that when it has come."""
-    at_rest(30)
-    start = int(time.time()) + 20
+    wait_for(are_ready, 1800, 5)
+    at_rest(15)
+    start = int(time.time()) + 15
     for pod in ada.lab.kubectl(f"-n apps get pods {selector(runs)} -o name").split():
-        ada.lab.kubectl(f"-n apps exec {pod} -c program -- sh -c 'echo {start} >/tmp/{step}'")
-    time.sleep(max(start - time.time(), 0))
+        ada.lab.kubectl(f"-n apps exec {pod} -c program -- sh -c 'echo {start} >/tmp/start'")
+    assert time.time() < start, "the machine is too busy to tell all writers in time"
     return start
 
 
@@ -110,21 +111,39 @@ def observed(ada: Member, run: str) -> Iterator[Phase]:
     phase.cpu = cpu_seconds() - before
 
 
-def compare(ada: Member, runs: list[dict[str, str]]) -> Part:
-    until_all_say(ada, runs, "ready")
-    start = release(ada, runs, "rclone")
-    with observed(ada, runs[0]["run"]) as rclone:
-        rclone.seconds = max(int(line.split()[1]) for line in until_all_say(ada, runs, "copied")) - start
-    print(rclone.row("rclone"), flush=True)
-    start = release(ada, runs, "mlops")
-    with observed(ada, runs[0]["run"]) as ours:
-        listings = (f'{CURL} "{API}/mlflow-artifacts/artifacts?path={run["artifacts"]}/outputs"' for run in runs)
-        ada.shell("; ".join(f"until {each} | grep model.pt; do sleep 1; done" for each in listings), timeout=1800)
-        ours.seconds = time.time() - start
+def time_of_listing(ada: Member, runs: list[dict[str, str]]) -> float:
+    """Returns the time at which MLflow lists the files of all these runs."""
+    listings = (f'{CURL} "{API}/mlflow-artifacts/artifacts?path={run["artifacts"]}/outputs"' for run in runs)
+    waits = "; ".join(f"until {each} | grep -q model.pt; do sleep 0.5; done" for each in listings)
+    return float(ada.shell(f"{waits}; date +%s.%N", timeout=1800))
+
+
+def write_at_once(ada: Member, mebibytes: int, way: str) -> Phase:
+    """A run of rclone ends after its upload. The files of `mlops` may arrive after their run's end."""
+    runs = []
+    try:
+        runs += (start_writer(ada, mebibytes, SAVING[way]) for _ in range(WRITERS))
+        start = set_start(ada, runs)
+        time.sleep(max(start - time.time(), 0))
+        with observed(ada, runs[0]["run"]) as phase, ThreadPoolExecutor() as pool:
+            listed = None if way == "rclone" else pool.submit(time_of_listing, ada, runs)
+            ada.lab.kubectl(f"-n apps wait jobs {selector(runs)} --for=condition=complete --timeout=290s")
+            phase.seconds = time.time() - start
+            if listed:
+                phase.seconds = max(phase.seconds, listed.result() - start)
+    finally:
+        if runs:
+            clean_up(ada, runs)
+    print(phase.row(way), flush=True)
+    return phase
+
+
+def compare(ada: Member, mebibytes: int) -> Part:
+    rclone, ours = (write_at_once(ada, mebibytes, way) for way in SAVING)
     ratio = rclone.seconds / ours.seconds
     slowest = max(ours.latencies)
     lines = [
-        "| writers | all stored, s | metric, median s | slowest s | Garage, CPU s | MLflow, CPU s |",
+        "| writers | all ended and stored, s | metric, median s | slowest s | Garage, CPU s | MLflow, CPU s |",
         "|---|---|---|---|---|---|",
         rclone.row("rclone"),
         ours.row("`mlops`"),
@@ -141,22 +160,17 @@ def clean_up(ada: Member, runs: list[dict[str, str]]) -> None:
 
 
 def main(mebibytes: int = 256) -> int:
-    settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}}
-    with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
+    with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), write=init_one_server) as lab:
         if not running_lab():
             lab("--lab", "mirror", "build", "--with", "ml-backup", timeout=3000)
         ada = Member.logged_in(lab, "bench")
-        runs = start_writers(ada, mebibytes)
-        try:
-            lines, is_within_bounds = compare(ada, runs)
-            nodes = ", ".join(sorted(ada.nodes_of("'app.kubernetes.io/name in (garage,garage-single)'")))
-            about = (
-                f"Garage on {nodes}, and {WRITERS} pods with {mebibytes} MiB each; once. rclone has its "
-                "defaults. `mlops` is timed from the end of the programs until MLflow lists all their files."
-            )
-            publish("writers", "Eight writers at once", [about, "", *lines])
-        finally:
-            clean_up(ada, runs)
+        lines, is_within_bounds = compare(ada, mebibytes)
+        nodes = ", ".join(sorted(ada.nodes_of("'app.kubernetes.io/name in (garage,garage-single)'")))
+    about = (
+        f"Garage on {nodes}, and {WRITERS} runs with {mebibytes} MiB each; once. rclone has its defaults. "
+        "Both are timed from the same signal until all runs have ended and all files are stored."
+    )
+    publish("writers", "Eight writers at once", [about, "", *lines])
     return int(not is_within_bounds)
 
 
