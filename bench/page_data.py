@@ -47,10 +47,6 @@ def fill(experiment: str, sweep_id: str, long_id: str) -> None:
     part = (line * (LOG_PART // len(line) + 1))[:LOG_PART]
     folder = f"{long.artifacts}/logs/2026-01-01T000000Z-run-{long_id}-0-abcde"
 
-    def add_trial(number: int) -> None:
-        trial = add_run(experiment, derived_id(sweep_id, number), training(number, **{PARENT_TAG: sweep_id}))
-        log_points(trial.run, "loss", range(1))
-
     def add_plain(number: int) -> None:
         add_run(experiment, derived_id(experiment, "plain", number), training(number))
 
@@ -60,19 +56,33 @@ def fill(experiment: str, sweep_id: str, long_id: str) -> None:
             for start in range(0, POINTS, 1000):
                 log_points(long.run, key, range(start, start + 1000))
         list(pool.map(add_plain, range(RUNS - IN_SWEEP - 2)))
-        list(pool.map(add_trial, range(IN_SWEEP)))
-    values = Sweep(values=[{"seed": str(number)} for number in range(IN_SWEEP)], at_most=4)
+    add_sweep(experiment, sweep_id, IN_SWEEP)
+
+
+def add_sweep(experiment: str, sweep_id: str, runs: int) -> None:
+    def add_trial(number: int) -> None:
+        trial = add_run(experiment, derived_id(sweep_id, number), training(number, **{PARENT_TAG: sweep_id}))
+        log_points(trial.run, "loss", range(1))
+
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(add_trial, range(runs)))
+    values = Sweep(values=[{"seed": str(number)} for number in range(runs)], at_most=4)
     recipe = Recipe(
         kind="sweep", command=["true"], sweep=values, tags={"mlops.command": "python train.py --seed {seed}"}
     )
     tracking.upload(f"{add_run(experiment, sweep_id, recipe).artifacts}/mlops.json", recipe.to_json().encode())
 
 
+def experiment_named(name: str) -> str:
+    """Returns the id of an experiment, which is created if it is missing."""
+    for found in tracking.post("experiments/search", max_results=1000).get("experiments", ()):
+        if found["name"] == name:
+            return found["experiment_id"]
+    return tracking.post("experiments/create", name=name)["experiment_id"]
+
+
 def main() -> None:
-    listed = tracking.post("experiments/search", max_results=1000).get("experiments", ())
-    experiment = next((found["experiment_id"] for found in listed if found["name"] == "bench-page"), None)
-    if experiment is None:
-        experiment = tracking.post("experiments/create", name="bench-page")["experiment_id"]
+    experiment = experiment_named("bench-page")
     sweep_id = derived_id(experiment, "sweep")
     long_id = derived_id(experiment, "long")
     if not recorded(tracking, experiment, sweep_id):

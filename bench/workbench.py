@@ -55,7 +55,9 @@ def visitor(lab: PlatformLab) -> Iterator[Member]:
     finally:
         delete_jobs(member, name)
         lab.json("access", "revoke", name, "--yes")
-        shutil.rmtree(member.home.parent)
+        (of_the_grant,) = lab.config.parent.glob(f"*/{name}.env")
+        for folder in (member.home.parent, of_the_grant.parent):
+            shutil.rmtree(folder)
 
 
 def delete_jobs(member: Member, person: str) -> None:
