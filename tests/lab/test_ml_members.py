@@ -21,6 +21,8 @@ pytestmark = [
     pytest.mark.covers(
         "addons/workbench/host.py", "addons/workbench/templates/tools", "client/runs/ssh.py", "client/self_test.py"
     ),
+    pytest.mark.covers("client/runs/exec_command.py", "client/runs/exec_channel.py", "client/runs/exec_setup.py"),
+    pytest.mark.covers("client/runs/exec_sync.py", "client/runs/exec_receiver.py", "client/cli/exec_commands.py"),
     pytest.mark.independent,
 ]
 
@@ -121,6 +123,23 @@ def test_openssh_works_and_keeps_a_notebook_awake(lab, ada, sam):
         assert shell.communicate("echo still here", timeout=60)[0] == "still here\n"
     ada.until_state(id_, "finished")
     assert "has ended" in ada("ssh", id_, rc=1).stderr
+
+
+def test_exec_runs_an_edit_and_lets_the_notebook_end(ada):
+    ada.write("edited.py", "print('first')")
+    ada.write("obsolete", "")
+    ada.mirror()
+    id_ = ada("notebook", "--detach", "--idle=40s").stdout.strip()
+    assert ada("exec", id_, "--", "python", "edited.py").stdout == "first\n"
+    ada.write("edited.py", "import jupyterlab, sys; print(input(), sys.argv[1:]); sys.exit(7)")
+    said = ada.shell(f"rm obsolete; echo typed | mlops exec {id_} -- python edited.py '$HOME; a'; echo $?")
+    assert said.splitlines() == ["typed ['$HOME; a']", "7"]
+    ada("exec", id_, "--", "test ! -e obsolete && echo 'print(1)' >edited.py")
+    ada.write("edited.py", "print(2)")
+    assert "edited.py" in ada("exec", id_, "--", "python", "edited.py", rc=1).stderr
+    assert ada("exec", id_, "--overwrite", "--", "python", "edited.py").stdout == "2\n"
+    ada.until_state(id_, "finished")
+    assert "has ended" in ada("exec", id_, "--", "true", rc=1).stderr
 
 
 def test_a_run_says_that_shared_is_missing(lab, ada):

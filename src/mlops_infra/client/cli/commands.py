@@ -9,8 +9,8 @@ from typing import Any
 
 import typer
 
-from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli import (
+    exec_commands,
     page_commands,
     remove_commands,
     renew_commands,
@@ -19,6 +19,7 @@ from mlops_infra.client.cli import (
     serve_commands,
     start_commands,
 )
+from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.repeats import refuse_repeats
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.errors import InfraError
@@ -36,6 +37,7 @@ app = typer.Typer(
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 app.add_typer(start_commands.app)
+app.add_typer(exec_commands.app)
 app.add_typer(run_commands.app)
 app.add_typer(page_commands.app)
 app.add_typer(serve_commands.app)

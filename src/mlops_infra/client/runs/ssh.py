@@ -65,11 +65,10 @@ class Target:
 
     def open(self, command: Sequence[str], say: Callable[[str], None]) -> int:
         """Runs this machine's ssh. One word is a line for the shell; several are a command with its arguments."""
-        if not (program := shutil.which("ssh")):
-            raise InfraError("ssh is not installed", remedy="Install OpenSSH's client, such as openssh-client.")
+        program = ssh_program()
         line = [shlex.join(command)] if len(command) > 1 else command
         terminal = ["-t"] if sys.stdin.isatty() and sys.stdout.isatty() else []
-        options = (f"-o{option}" for option in self._options())
+        options = (f"-o{option}" for option in self.options())
         code = subprocess.call([program, "-F", "none", *options, *terminal, "--", self.host, *line])
         with suppress(InfraError, RequestError):
             if code == 255 and (state := find_run(self.session, self.run.id).state) != "running":
@@ -83,7 +82,7 @@ class Target:
         for file in folder.glob(f"{self.session.namespace}.mlops-*"):
             if file.suffix.split("-")[1] not in living:
                 file.unlink(missing_ok=True)
-        entry = "\n  ".join((f"Host {self.host}", *self._options()))
+        entry = "\n  ".join((f"Host {self.host}", *self.options()))
         # ssh refuses a file that others can write.
         write_atomically(folder / f"{self.session.namespace}.{self.host}", f"{entry}\n".encode(), 0o600)
         include(config := Path.home() / ".ssh/config", folder)
@@ -118,7 +117,8 @@ class Target:
                 raise ConnectionError(status.get("message"))
             return int(status["status"] != "Success")
 
-    def _options(self) -> list[str]:
+    def options(self) -> list[str]:
+        """Returns the settings with which ssh reaches `host`."""
         words = [sys.executable, "-P", "-m", "mlops_infra.client", "ssh", f"--stdio={self.session.namespace}:{home()}"]
         proxy = (subprocess.list2cmdline if os.name == "nt" else shlex.join)(
             [*words, f"--rank={self.rank}", self.run.id]
@@ -134,6 +134,12 @@ class Target:
             "ServerAliveInterval 30",
             "LogLevel ERROR",
         ]
+
+
+def ssh_program() -> str:
+    if not (program := shutil.which("ssh")):
+        raise InfraError("ssh is not installed", remedy="Install OpenSSH's client, such as openssh-client.")
+    return program
 
 
 def include(config: Path, folder: Path) -> None:

@@ -1,0 +1,40 @@
+"""The command `mlops exec`."""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+
+import typer
+
+from mlops_infra.client.cli import options as shared
+from mlops_infra.client.cli.screen import Screen
+from mlops_infra.errors import UsageError
+
+app = typer.Typer()
+
+
+@app.command("exec")
+def exec_in_notebook(
+    id_: str = typer.Argument(..., metavar="ID", help="A notebook of your own."),
+    command: list[str] | None = typer.Argument(
+        None, metavar="-- COMMAND", help="As you would type it in the project, or as one line in quotes."
+    ),
+    overwrite: bool = typer.Option(False, "--overwrite", help="Replace files that have changed in the notebook too."),
+    as_json: bool = shared.JSON,
+) -> int:
+    """Send this project's changes to a notebook, and run a command there.
+
+    The command has your terminal, so pdb works. The exit code is the command's.
+
+    Example:  mlops exec ID -- python train.py
+    """
+    if not command:
+        raise UsageError("There is no command to run", remedy="mlops exec ID -- python train.py")
+    if as_json:
+        raise UsageError("`mlops exec` has no --json, because its output is the command's")
+    from mlops_infra.client.runs.exec_command import execute
+
+    screen = Screen(as_json=False)
+    session = cache(lambda: shared.client(screen).session)
+    return execute(id_, command, Path(), session, screen.say, overwrite=overwrite)

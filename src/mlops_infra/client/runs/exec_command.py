@@ -1,0 +1,105 @@
+"""`mlops exec`: sends the project's changes to a notebook, and runs a command there.
+
+With an open connection it asks the platform nothing, and does not even import its clients.
+"""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from mlops_infra.client.base.login import home
+from mlops_infra.client.project.tree import read_tree
+from mlops_infra.client.project.typed_command import understood
+from mlops_infra.client.runs.exec_channel import Connection, Receiver, remembered_connection
+from mlops_infra.client.runs.exec_sync import Record, send_changes
+from mlops_infra.errors import ExitCode
+
+if TYPE_CHECKING:
+    from mlops_infra.client.base.session import Session
+
+_SIGINT = 2
+_SIGKILL = 9
+_INTERRUPTS_BEFORE_KILL = 2
+
+
+def execute(
+    name: str,
+    typed: Sequence[str],
+    folder: Path,
+    session: Callable[[], Session],
+    say: Callable[[str], None],
+    *,
+    overwrite: bool,
+) -> int:
+    """Returns the command's exit code. Raises InfraError if it was not run, or if the connection is lost."""
+    with ExitStack() as stack:
+        receiver = None
+        if connection := remembered_connection(name):
+            # It starts while the files are read. If the connection has closed, ssh must not open one unchecked.
+            shell = connection.ssh("-T", "-oProxyCommand=false")
+            receiver = stack.enter_context(closing(Receiver(shell, connection.id)))
+        # Not the memory of `mlops run`: each use keeps only what it has needed.
+        tree = read_tree(folder, memory=home() / "exec")
+        if not (connection and receiver and receiver.is_ready()):
+            connection = _connect(session(), name, say)
+            receiver = stack.enter_context(closing(Receiver(connection.ssh("-T"), connection.id)))
+            if not receiver.is_ready():
+                raise receiver.failure()
+            # Waiting for the notebook may have taken long.
+            tree = read_tree(folder, memory=home() / "exec")
+        if not (record := Record.load(connection.id, tree.root)):
+            from mlops_infra.client.runs.exec_setup import first_record
+
+            record = first_record(session(), connection.id, tree, say, overwrite=overwrite)
+        command = understood(typed, tree, has_own_image=record.has_own_image)
+        send_changes(tree, record, receiver, say, overwrite=overwrite)
+        has_terminal = sys.stdin.isatty() and sys.stdout.isatty()
+        shell = connection.ssh("-t" if has_terminal else "-T", "-oLogLevel=QUIET")
+        line = shell_line(command.arguments, command.variables, tree.folder, receiver)
+        return run_line(shell, line, receiver, has_terminal=has_terminal)
+
+
+def _connect(session: Session, name: str, say: Callable[[str], None]) -> Connection:
+    from mlops_infra.client.runs.exec_setup import connect
+
+    connection = connect(session, name, say)
+    connection.remember(name)
+    return connection
+
+
+def shell_line(arguments: Sequence[str], variables: Mapping[str, str], folder: str, receiver: Receiver) -> str:
+    """Returns the line for the notebook's shell. That outlives the command, because ssh gives 255 for any signal."""
+    place = shlex.quote(f"{receiver.top}/{folder}")
+    exports = "".join(f"export {name}={shlex.quote(value)}; " for name, value in variables.items())
+    start = f"trap : INT QUIT; echo $$ >{shlex.quote(receiver.process_file)}"
+    return f"{start}; mkdir -p {place} && cd {place} && ({exports}exec {shlex.join(arguments)}); exit $?"
+
+
+def run_line(shell: Sequence[str], line: str, receiver: Receiver, *, has_terminal: bool) -> int:
+    """Runs a line in the notebook. A terminal there gets Ctrl-C as a key; without one the receiver sends the signal."""
+    process = subprocess.Popen([*shell, line], start_new_session=not has_terminal)
+    interrupts = 0
+    while process.returncode is None:
+        try:
+            process.wait()
+        except KeyboardInterrupt:
+            interrupts += 1
+            is_killed = interrupts > _INTERRUPTS_BEFORE_KILL
+            has_got_it = receiver.ask("signal", number=_SIGKILL if is_killed else _SIGINT)
+            if is_killed or not has_got_it:
+                process.terminate()
+                process.wait()
+                return ExitCode.INTERRUPTED
+    if process.returncode < 0:
+        return 128 - process.returncode
+    if process.returncode == 255:
+        # This raises an error if the code is that of ssh, and not the command's.
+        receiver.ask("compare", names=[])
+    receiver.say_goodbye()
+    return process.returncode
