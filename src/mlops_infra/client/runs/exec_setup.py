@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import posixpath
 import re
+import time
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from mlops_infra.client.base.login import home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.files import lenient_text_of
@@ -25,6 +28,7 @@ from mlops_infra.pod.snapshots.packs import checked, write_entries
 from mlops_infra.pod.snapshots.snapshot import LINK, LIST_SUFFIX, Snapshot
 
 _LARGEST_ENV_FILE = 2**20
+_RECORDS_KEPT = 90 * 86400
 
 
 def connect(session: Session, name: str, say: Callable[[str], None]) -> Connection:
@@ -34,9 +38,18 @@ def connect(session: Session, name: str, say: Callable[[str], None]) -> Connecti
     target = Target(session, run, 0)
     connection = Connection(run.id, ssh_program(), target.host, target.options())
     target.pod(say)
+    _remove_old_records()
     # An open connection counts as use, so it may add only a little to the notebook's idle time.
     pause = max(1, min(LONGEST_PAUSE, recipe_of(session, run).idle // 10))
     return connection.share(pause, say)
+
+
+def _remove_old_records() -> None:
+    """Removes what `mlops exec` has kept about notebooks that have long ended."""
+    for file in (home() / "exec").glob("*"):
+        with suppress(FileNotFoundError):
+            if time.time() - file.stat().st_mtime > _RECORDS_KEPT:
+                file.unlink()
 
 
 def refuse_other_runs(run: Run, person: str) -> None:
