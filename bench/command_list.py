@@ -33,7 +33,8 @@ class Case:
         return [word.format_map(names) for word in shlex.split(self.text)]
 
 
-SERVER = "--port=8000 --replicas=1 --max-replicas=1 --cpus=0.05 --allow-repeat -- python -m http.server"
+URL = "http://127.0.0.1"
+SERVER = "--port=8000 --replicas=1 --max-replicas=1 --cpus=0.05 -- python -m http.server"
 CLIENT = (
     Case("--help", LOCAL),
     Case("docs run", LOCAL),
@@ -42,17 +43,17 @@ CLIENT = (
     Case("ps"),
     Case("ps --all"),
     Case("usage"),
-    Case("ui --no-browser", until="http://"),
+    Case("ui --no-browser", until=URL),
     Case("logs {live}"),
     Case("logs {old}"),
     Case("ssh {live} -- true"),
-    Case("open {live} 8000 --no-browser", until="http://"),
+    Case("open {live} 8000 --no-browser", until=URL),
     Case("run --dry-run python train.py"),
     Case("run --dry-run python digits.py"),
     Case("run --name={new}-run --experiment={person} --cpus=0.05 python train.py", START),
     Case("pull {new}-run --to={out}"),
     Case("rm {new}-run --yes"),
-    Case("notebook --name={new}-book --experiment={person} --cpus=0.05 --no-browser", CHANGE, until="http://"),
+    Case("notebook --name={new}-book --experiment={person} --cpus=0.05 --no-browser", CHANGE, until=URL),
     Case("exec {new}-book -- true"),
     Case("stop {new}-book --yes", START),
     Case("run --name={new}-daily --experiment={person} --every='0 3 1 1 *' true", START),
