@@ -17,10 +17,12 @@ pytestmark = [
     pytest.mark.covers(
         "addons/ml/programs/keeper/logins.py",
         "addons/ml/programs/keeper/run_logins.py",
+        "addons/ml/programs/server/passwords.py",
         "addons/ml/templates/manifests/run-logins.yaml.j2",
         "app/access/runs.py",
         "client/runs/run_logins.py",
         "pod/contract/run_login.py",
+        "pod/common/informer.py",
         "pod/common/wait_for_platform.py",
     ),
     pytest.mark.independent,

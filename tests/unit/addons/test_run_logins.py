@@ -26,7 +26,8 @@ class Cluster:
         self.noted = {}
         self.pods = []
         self.users = set()
-        self.known = set()
+        self.jobs = []
+        self.keeper = run_logins.RunLogins(self, SETTINGS)
         self.unreadable = ""
 
     def items(self, path, label):
@@ -34,6 +35,8 @@ class Cluster:
             raise RequestError(path, 500, "no leader")
         if path == run_logins.PODS:
             return self.pods
+        if path == run_logins.JOBS:
+            return self.jobs
         texts = self.noted.values() if label == logins.RUN_LABEL else (" ".join(astuple(g)) for g in self.grants)
         return [{"data": {"login": base64.b64encode(text.encode())}} for text in texts]
 
@@ -47,8 +50,8 @@ class Cluster:
         self.noted.pop(path.rpartition("/")[2], None)
 
     def users_with(self, *jobs):
-        with logins.all_grants(self) as grants:
-            run_logins.follow_jobs(self, SETTINGS, grants, list(jobs), self.known)
+        self.jobs = jobs
+        self.keeper.follow([request for request in map(run_logins.request_of, jobs) if request])
         return self.users
 
 
@@ -58,8 +61,8 @@ def cluster(monkeypatch):
     monkeypatch.setenv("S3_KEYS", "[]")
     monkeypatch.setattr(time, "sleep", lambda _: None)
     monkeypatch.setattr(logins, "mlflow_users", cluster.users.copy)
-    monkeypatch.setattr(logins, "delete_mlflow_user", cluster.users.remove)
-    monkeypatch.setattr(logins, "add_mlflow_users", lambda grants: cluster.users.update(g.user for g in grants))
+    monkeypatch.setattr(logins, "delete_mlflow_user", cluster.users.discard)
+    monkeypatch.setattr(logins, "add_mlflow_users", lambda grants, **_: cluster.users.update(g.user for g in grants))
     return cluster
 
 
@@ -94,7 +97,7 @@ def test_a_login_lasts_while_its_person_is_an_operator_of_its_team(cluster, othe
     assert cluster.users_with(job()) == {RUN}
     cluster.grants = [other]
     logins.update(cluster, SETTINGS)
-    cluster.known.clear()
+    cluster.keeper = run_logins.RunLogins(cluster, SETTINGS)
     assert (RUN in cluster.users_with(job())) == lasts
 
 
@@ -145,13 +148,37 @@ def test_a_pod_keeps_it_for_its_grace_period_and_no_longer(cluster, monkeypatch)
     assert not cluster.users_with(job(parent="a"))
 
 
-@pytest.mark.parametrize("unreadable", [run_logins.PODS, logins.LABEL, logins.RUN_LABEL])
+@pytest.mark.parametrize("unreadable", [run_logins.JOBS, run_logins.PODS, logins.LABEL, logins.RUN_LABEL])
 def test_a_failed_read_deletes_no_login(cluster, unreadable):
     cluster.users_with(job())
+    cluster.keeper = run_logins.RunLogins(cluster, SETTINGS)
     cluster.unreadable = unreadable
     with pytest.raises(RequestError):
         cluster.users_with()
     assert cluster.users == {RUN} and cluster.noted
+
+
+def test_a_job_that_the_watch_has_not_delivered_keeps_its_login(cluster):
+    cluster.users_with(job())
+    cluster.keeper.follow([])
+    assert cluster.users == {RUN} and cluster.noted
+
+
+def test_a_login_that_another_keeper_has_noted_ends_too(cluster, monkeypatch):
+    monkeypatch.setattr(run_logins, "_NOTES_READ_EVERY", 0)
+    cluster.users_with()
+    run_logins.RunLogins(cluster, SETTINGS).follow([run_logins.request_of(job())])
+    assert cluster.users == {RUN}
+    assert not cluster.users_with() and not cluster.noted
+
+
+def test_only_the_first_attempt_takes_a_login_for_new(cluster, monkeypatch):
+    add = Mock(side_effect=[RequestError(logins.MLFLOW, 0, "timed out"), None])
+    monkeypatch.setattr(logins, "add_mlflow_users", add)
+    with pytest.raises(RequestError):
+        cluster.users_with(job())
+    cluster.users_with(job())
+    assert [call.kwargs["are_new"] for call in add.call_args_list] == [True, False]
 
 
 def test_settled_logins_cost_no_request_and_one_without_a_role_delays_no_other(monkeypatch):

@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 from pathlib import Path
+from urllib.parse import quote
 
 from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
 from mlops_infra.addons.queue.programs.orphans import end_orphans
@@ -20,19 +21,21 @@ from mlops_infra.addons.queue.programs.pauses import pause_and_resume
 from mlops_infra.addons.queue.programs.placement import KUEUE, has_moved
 from mlops_infra.addons.queue.programs.webhooks import WebhookServer
 from mlops_infra.common.json_types import Json
+from mlops_infra.kube.guarantees import WORKLOAD, workload_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api, path_of
+from mlops_infra.pod.common.informer import Informer
 from mlops_infra.pod.common.metrics import MetricsHandler, MetricsServer, as_text
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.web import RequestError
 
 SETTINGS = Path("/etc/kueue/settings.json")
-_PODS = "/api/v1/pods?fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
-_OTHER_PODS = f"{_PODS}&labelSelector=%21kueue.x-k8s.io/podset"
+_UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
+_OTHER_PODS = f"/api/v1/pods?fieldSelector={_UNFINISHED}&labelSelector=%21kueue.x-k8s.io/podset"
 """The pods outside the queue that hold room. A watch reports one that ends as deleted."""
 _WATCH_SECONDS = 4
-_ROUNDS_PER_LIST = 5
-"""Finished Workloads are listed too, so the list can be long."""
+_ROUNDS_PER_CHECK = 5
+"""A check reads the volumes of each waiting Job."""
 log = logging.getLogger("sidecar")
 
 
@@ -81,7 +84,8 @@ def mark_started(api: Api, workloads: list[Json]) -> None:
         owners = meta.get("ownerReferences", ())
         jobs = (api.get(path_of(meta["namespace"], f"jobs/{owner['name']}")) for owner in owners)
         if any(job and job["status"].get("failedIndexes") for job in jobs):
-            starting[0]["reason"] = "WaitForRecovery"
+            recovering = starting[0] | {"reason": "WaitForRecovery"}
+            conditions = [recovering if condition is starting[0] else condition for condition in conditions]
             changes = {"metadata": {"resourceVersion": meta["resourceVersion"]}, "status": {"conditions": conditions}}
             api.patch(path_of(meta["namespace"], f"workloads/{meta['name']}/status"), changes)
 
@@ -92,25 +96,52 @@ def watch(api: Api, since: str) -> set[str]:
     return {change["type"] for change in api.changes(path, timeout=15)}
 
 
-def watch_gpus(api: Api, gpus: GpuWatch) -> None:
+def without_managed_fields(item: Json) -> Json:
+    """They take much of an object's memory, and nothing here reads them."""
+    item["metadata"].pop("managedFields", None)
+    return item
+
+
+def with_those_of_pods(api: Api, known: list[Json], pods: list[Object]) -> list[Object]:
+    """Returns the known Workloads, and those of these pods that the watch has not delivered yet.
+
+    A pod without its Workload would count as outside the queue.
+    """
+    workloads = [Object(workload) for workload in known]
+    names = {workload.full_name for workload in workloads}
+    for pod in pods:
+        if WORKLOAD in pod.annotations and workload_of(pod) not in names:
+            names.add(workload_of(pod))
+            if late := api.get(path_of(pod.namespace, f"workloads/{quote(pod.annotations[WORKLOAD], safe='')}")):
+                workloads.append(Object(late))
+    return workloads
+
+
+def check_queue(api: Api, gpus: GpuWatch, all_workloads: Informer[Json], all_pods: Informer[Json]) -> None:
+    """One round of the work beside the replica that leads."""
+    pods = [Object(pod) for pod in all_pods.current()]
+    workloads = with_those_of_pods(api, all_workloads.current(), pods)
+    gpus.watch(api, workloads, pods)
+    pause_and_resume(api, workloads, pods)
+    end_orphans(api, workloads, pods)
+
+
+def watch_gpus(api: Api, gpus: GpuWatch, all_workloads: Informer[Json]) -> None:
+    all_pods = Informer(api, "/api/v1/pods", without_managed_fields, fieldSelector=_UNFINISHED)
+    all_pods.start()
     while True:
         start = time.thread_time()
         try:
             lease = api.get("/apis/coordination.k8s.io/v1/namespaces/kueue-system/leases/kueue.x-k8s.io")
             if lease and lease["spec"].get("holderIdentity", "").startswith(f"{socket.gethostname()}_"):
-                # The pods first: one whose Workload is not listed counts as outside the queue.
-                pods = [Object(pod) for pod in api.call("GET", _PODS)["items"]]
-                workloads = [Object(workload) for workload in api.items(f"{KUEUE}/workloads")]
-                gpus.watch(api, workloads, pods)
-                pause_and_resume(api, workloads, pods)
-                end_orphans(api, workloads, pods)
+                check_queue(api, gpus, all_workloads, all_pods)
             else:
                 gpus.idle.gauges = {}
         except RequestError as error:
             log.warning("%s", error)
         except Exception:  # One odd object must not take the webhooks down.
             log.exception("the GPUs were not checked")
-        # Long lists are read less often.
+        # Long lists are checked less often.
         time.sleep(min(max(_WATCH_SECONDS, 20 * (time.thread_time() - start)), 10))
 
 
@@ -127,13 +158,15 @@ def main(port: str, certificates: str, cohort: str) -> None:
     MetricsServer(settings["metrics_port"], lambda _: as_text(gpus.samples), _Metrics).serve_in_background()
     webhooks = WebhookServer(int(port), Path(certificates), api, settings)
     threading.Thread(target=webhooks.serve_forever, daemon=True).start()
-    threading.Thread(target=watch_gpus, args=(api, gpus), daemon=True).start()
+    all_workloads = Informer(api, f"{KUEUE}/workloads", without_managed_fields)
+    all_workloads.start()
+    threading.Thread(target=watch_gpus, args=(api, gpus, all_workloads), daemon=True).start()
     since = ""
     for turn in itertools.count():
         try:
             since = retry_if_freed(api, cohort, since)
-            if turn % _ROUNDS_PER_LIST == 0:
-                workloads = api.items(f"{KUEUE}/workloads")
+            if turn % _ROUNDS_PER_CHECK == 0:
+                workloads = all_workloads.current()
                 mark_started(api, workloads)
                 follow_volumes(api, workloads)
         except RequestError as error:

@@ -114,15 +114,27 @@ def basic(login: str) -> dict[str, str]:
 
 
 @contextmanager
-def all_grants(api: Api) -> Iterator[list[Grant]]:
-    """Yields the grants and the logins of runs under a lock: with an older list, one caller would undo another."""
+def locked() -> Iterator[None]:
+    """The lock under which grants are read and applied: with an older list, one caller would undo another."""
     # The interpreter is a file that all processes of the container share, and that `up` does not replace.
     with Path(sys.executable).open("rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        grants = [Grant(*text_of(secret, "login").split()) for secret in api.items(path_of("secrets"), LABEL)]
-        for secret in api.items(path_of("secrets"), RUN_LABEL):
-            grants.append(RunLogin(**json.loads(text_of(secret, "login"))))
-        yield grants
+        yield
+
+
+def read_grants(api: Api) -> list[Grant]:
+    return [Grant(*text_of(secret, "login").split()) for secret in api.items(path_of("secrets"), LABEL)]
+
+
+def read_run_logins(api: Api) -> list[RunLogin]:
+    return [RunLogin(**json.loads(text_of(secret, "login"))) for secret in api.items(path_of("secrets"), RUN_LABEL)]
+
+
+@contextmanager
+def all_grants(api: Api) -> Iterator[list[Grant]]:
+    """Yields the grants and the logins of runs under the lock."""
+    with locked():
+        yield [*read_grants(api), *read_run_logins(api)]
 
 
 # --- the registry
@@ -182,6 +194,18 @@ def s3(api: Api, settings: Json, grants: list[Grant], *, retires: bool = True) -
             if is_active:
                 may_write = has_room or key.buckets is None or key.name == FREEING_KEY
                 allow(garage, key, buckets, writes=may_write)
+
+
+def add_new_keys(api: Api, settings: Json, grants: list[Grant]) -> None:
+    """Adds keys that Garage cannot have yet. Unlike `s3`, it does not read those of all other logins."""
+    for store in settings["garage"]:
+        garage = working(api, store)
+        buckets = {name: bucket | {"keys": []} for bucket in garage("ListBuckets") for name in bucket["globalAliases"]}
+        has_room = not is_full(garage.members())
+        for grant in grants:
+            key = key_of(grant, settings)
+            if add_key(garage, key, is_new=True):
+                allow(garage, key, buckets, writes=has_room)
 
 
 def key_of(grant: Grant, settings: Json) -> Key:
@@ -253,8 +277,9 @@ def delete_mlflow_user(name: str) -> None:
     call_mlflow("DELETE", "2.0/mlflow/users/delete", username=name)
 
 
-def add_mlflow_users(grants: list[Grant]) -> None:
-    present = mlflow_users()
+def add_mlflow_users(grants: list[Grant], *, are_new: bool = False) -> None:
+    """Gives each grant its user and its role. If MLflow cannot have them yet, the other users are not read."""
+    present = {} if are_new else mlflow_users()
     listed = call_mlflow("GET", "3.0/mlflow/roles/list")["roles"]
     roles = {(role["workspace"], role["name"]): role["id"] for role in listed}
     without_role = []

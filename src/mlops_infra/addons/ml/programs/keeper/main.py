@@ -33,7 +33,7 @@ from mlops_infra.pod.common.web import RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2
-PERIODS = {"runs": 0.2, "images": 0.2, "needed images": 10, "notes": 600, "weights": 10}
+PERIODS = {"runs": 0, "images": 0.2, "needed images": 10, "notes": 600, "weights": 10}
 """The other pauses. Watchers with a short one wait for a change themselves."""
 WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
     "garage": garage_watch.watch,

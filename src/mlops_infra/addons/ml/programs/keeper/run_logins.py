@@ -6,8 +6,8 @@ run-logins.yaml.j2 guards. A login is noted in a Secret beside those of the gran
 
 import json
 import time
-from dataclasses import asdict, replace
-from urllib.parse import urlencode
+from collections import defaultdict
+from dataclasses import asdict, dataclass, replace
 
 from mlops_infra.addons.ml.programs.keeper import logins
 from mlops_infra.addons.ml.programs.keeper.garage import working
@@ -15,6 +15,8 @@ from mlops_infra.addons.ml.programs.keeper.logins import NEVER, NONE, RUN_LABEL,
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.informer import Informer
+from mlops_infra.pod.common.web import ignoring
 from mlops_infra.pod.contract import run_login
 from mlops_infra.pod.contract.jobs import PARENT, has_ended, has_job_ended
 from mlops_infra.pod.contract.names import LAUNCH_ACCOUNT
@@ -24,64 +26,129 @@ JOBS = "/apis/batch/v1/jobs"
 PODS = "/api/v1/pods"
 GRACE = 300
 """The most seconds for which pods keep a login after the end of their Jobs. They have 240 to save their files."""
+_NOTES_READ_EVERY = 60
+"""Seconds. Only a second keeper, during an update, and a restore change the Secrets of the logins meanwhile."""
+
+
+@dataclass(frozen=True)
+class Request:
+    """What the keeper reads of an unfinished Job."""
+
+    ticket: str
+    namespace: str
+    has_parent: bool
+    launches: bool
+
+    def uses(self, login: RunLogin) -> bool:
+        return self.ticket == login.ticket and (not self.has_parent or self.namespace == login.shared_in)
+
+
+def request_of(job: Json) -> Request | None:
+    """Returns None for a Job that has ended, or is being deleted."""
+    metadata = job["metadata"]
+    if "deletionTimestamp" in metadata or has_job_ended(job):
+        return None
+    return Request(
+        ticket=metadata["labels"][TICKET],
+        namespace=metadata["namespace"],
+        has_parent=PARENT in metadata["labels"],
+        launches=job["spec"]["template"]["spec"].get("serviceAccountName") == LAUNCH_ACCOUNT,
+    )
 
 
 def watch(api: Api, settings: Json, memory: Json) -> None:
-    """Brings the logins up to date, and then waits until a Job changes: a new run needs its login within a second."""
-    # The Jobs are read after the logins. Otherwise one that a second keeper has just made would seem to have none.
-    with logins.all_grants(api) as grants:
-        listed = api.call("GET", f"{JOBS}?{urlencode({'labelSelector': TICKET})}")
-        waits_for_pods = follow_jobs(api, settings, grants, listed["items"], memory.setdefault("known", set()))
-    seconds = 3 if waits_for_pods else 20
-    version = listed["metadata"]["resourceVersion"]
-    query = urlencode({"labelSelector": TICKET, "watch": 1, "resourceVersion": version, "timeoutSeconds": seconds})
-    with api.stream(f"{JOBS}?{query}", seconds + 5) as events:
-        events.readline()
+    """Brings the logins up to date, and then waits until a Job begins or ends: a new run needs its login at once."""
+    if not memory:
+        memory["logins"] = RunLogins(api, settings)
+        memory["jobs"] = Informer(api, JOBS, request_of, labelSelector=TICKET)
+        memory["jobs"].start()
+    waits_for_pods = memory["logins"].follow(memory["jobs"].current())
+    memory["jobs"].wait(3 if waits_for_pods else 20)
 
 
-def follow_jobs(api: Api, settings: Json, grants: list[Grant], jobs: list[Json], known: set[str]) -> bool:
-    """Returns whether a login waits for its last pods. `known` has the ids of those that the services were given."""
-    unfinished = [job for job in jobs if _is_unfinished(job)]
-    for job in unfinished:
-        if login := _new_login(job, grants):
-            api.call("POST", path_of("secrets"), _secret_of(login))
-            grants.append(login)
-    present = [_note_end(api, login, unfinished) for login in grants if isinstance(login, RunLogin)]
-    unknown = {login.id for login in present if login.is_valid} - known
-    new = [login for login in logins.in_force(grants, settings) if login.id in unknown]
-    try:
-        if new:
-            # MLflow comes last, because a pod starts its program as soon as it has its role there.
-            logins.s3(api, settings, new, retires=False)
-            logins.add_mlflow_users(new)
-            known.update(login.id for login in new)
-    finally:
-        for login in present:
-            if not login.is_valid:
-                _delete(api, settings, login)
-                known.discard(login.id)
-    return any(login.is_valid and login.expires != NEVER for login in present)
+class RunLogins:
+    """The logins of runs, as the keeper remembers them from one change of a Job to the next."""
+
+    def __init__(self, api: Api, settings: Json) -> None:
+        self._api = api
+        self._settings = settings
+        self._noted: dict[str, RunLogin] = {}
+        """What their Secrets say, by id."""
+        self._next_read = 0.0
+        self._given: set[str] = set()
+        """The ids of those that the services were given."""
+
+    def follow(self, requests: list[Request]) -> bool:
+        """Creates and deletes logins for these unfinished Jobs. Returns whether a login waits for its last pods."""
+        with logins.locked():
+            if time.monotonic() >= self._next_read:
+                self._noted = {login.id: login for login in logins.read_run_logins(self._api)}
+                self._next_read = time.monotonic() + _NOTES_READ_EVERY
+            try:
+                self._update(logins.read_grants(self._api), requests)
+            except Exception:
+                # A write may have been made although it has failed.
+                self._next_read = 0
+                raise
+        return any(login.expires != NEVER for login in self._noted.values())
+
+    def _update(self, grants: list[Grant], requests: list[Request]) -> None:
+        created = self._note_new(grants, requests)
+        self._note_ends(requests)
+        try:
+            self._give(grants, created)
+        finally:
+            for login in [login for login in self._noted.values() if not login.is_valid]:
+                _delete(self._api, self._settings, login)
+                del self._noted[login.id]
+                self._given.discard(login.id)
+
+    def _note_new(self, grants: list[Grant], requests: list[Request]) -> set[str]:
+        """Returns the ids of the logins that it has noted."""
+        by_id = {grant.id: grant for grant in grants}
+        tickets = {login.ticket for login in self._noted.values()}
+        created = set()
+        for request in requests:
+            grant = by_id.get(run_login.grant_in(request.ticket))
+            if request.ticket in tickets or request.has_parent or grant is None or not grant.can_start_runs:
+                continue
+            login = _login_for(request, grant)
+            if login.id not in by_id and login.id not in self._noted:
+                self._api.call("POST", path_of("secrets"), _secret_of(login))
+                self._noted[login.id] = login
+                created.add(login.id)
+        return created
+
+    def _note_ends(self, requests: list[Request]) -> None:
+        by_ticket = defaultdict(list)
+        for request in requests:
+            by_ticket[request.ticket].append(request)
+        for login in list(self._noted.values()):
+            is_used = any(request.uses(login) for request in by_ticket[login.ticket])
+            if login.expires != NEVER or not (is_used or _has_unfinished_job(self._api, login)):
+                self._noted[login.id] = _note_end(self._api, login)
+
+    def _give(self, grants: list[Grant], created: set[str]) -> None:
+        in_force = logins.in_force([*grants, *self._noted.values()], self._settings)
+        missing: list[Grant] = [
+            login for login in in_force if isinstance(login, RunLogin) and login.id not in self._given
+        ]
+        if not missing:
+            return
+        are_new = all(login.id in created for login in missing)
+        if are_new:
+            logins.add_new_keys(self._api, self._settings, missing)
+        else:
+            logins.s3(self._api, self._settings, missing, retires=False)
+        # MLflow comes last, because a pod starts its program as soon as it has its role there.
+        logins.add_mlflow_users(missing, are_new=are_new)
+        self._given.update(login.id for login in missing)
 
 
-def _is_unfinished(job: Json) -> bool:
-    return "deletionTimestamp" not in job["metadata"] and not has_job_ended(job)
-
-
-def _new_login(job: Json, grants: list[Grant]) -> RunLogin | None:
-    """Returns the login that a person's Job asks for, unless it exists or its grant does not."""
-    labels = job["metadata"]["labels"]
-    ticket = labels[TICKET]
-    by_id = {grant.id: grant for grant in grants}
-    grant = by_id.get(run_login.grant_in(ticket))
-    if PARENT in labels or grant is None or not grant.can_start_runs:
-        return None
-    variables = run_login.derived_login(grant.user, grant.password, ticket)
-    id_ = run_login.id_of_user(variables[run_login.USER])
-    if id_ in by_id:
-        return None
-    launches = job["spec"]["template"]["spec"].get("serviceAccountName") == LAUNCH_ACCOUNT
+def _login_for(request: Request, grant: Grant) -> RunLogin:
+    variables = run_login.derived_login(grant.user, grant.password, request.ticket)
     return RunLogin(
-        id=id_,
+        id=run_login.id_of_user(variables[run_login.USER]),
         expires=NEVER,
         role=grant.role,
         user=variables[run_login.USER],
@@ -90,8 +157,8 @@ def _new_login(job: Json, grants: list[Grant]) -> RunLogin | None:
         access_key=variables[run_login.ACCESS_KEY],
         secret_key=variables[run_login.SECRET_KEY],
         team=grant.team,
-        ticket=ticket,
-        shared_in=job["metadata"]["namespace"] if launches else "",
+        ticket=request.ticket,
+        shared_in=request.namespace if request.launches else "",
     )
 
 
@@ -100,17 +167,14 @@ def _secret_of(login: RunLogin) -> Json:
     return {"metadata": metadata, "stringData": {"login": json.dumps(asdict(login))}}
 
 
-def _uses(job: Json, login: RunLogin) -> bool:
-    labels = job["metadata"]["labels"]
-    if labels[TICKET] != login.ticket:
-        return False
-    return PARENT not in labels or job["metadata"]["namespace"] == login.shared_in
+def _has_unfinished_job(api: Api, login: RunLogin) -> bool:
+    """Asks the API itself, because the watch may not have delivered the Job yet."""
+    requests = map(request_of, api.items(JOBS, f"{TICKET}={login.ticket}"))
+    return any(request and request.uses(login) for request in requests)
 
 
-def _note_end(api: Api, login: RunLogin, unfinished: list[Json]) -> RunLogin:
-    """Returns the login with its end, if its Jobs have ended. No later Job or pod puts that end off."""
-    if login.expires == NEVER and any(_uses(job, login) for job in unfinished):
-        return login
+def _note_end(api: Api, login: RunLogin) -> RunLogin:
+    """Returns the login with its end, now that its Jobs have ended. No later Job or pod puts that end off."""
     end = 0
     if not all(map(has_ended, api.items(PODS, f"{TICKET}={login.ticket}"))):
         end = int(time.time()) + GRACE
@@ -122,10 +186,10 @@ def _note_end(api: Api, login: RunLogin, unfinished: list[Json]) -> RunLogin:
 
 def _delete(api: Api, settings: Json, login: RunLogin) -> None:
     """Deletes a login. Its key does not merely expire, like a grant's, because each run would leave one behind."""
-    if login.user in logins.mlflow_users():
+    with ignoring(404):
         logins.delete_mlflow_user(login.user)
     for store in settings["garage"]:
         garage = working(api, store)
-        if any(key["id"] == login.access_key for key in garage("ListKeys")):
+        with ignoring(404):
             garage("DeleteKey", id=login.access_key)
     api.delete(path_of(f"secrets/{login.secret_name}"))
