@@ -46,7 +46,7 @@ PURE = re.compile(
     r"mlops_infra\.(addons\.\w+\.programs\..*|(pod|common)\..*|(.*\.)?__init__\.py"
     r"|kube\.(objects|fit|cards|giving_way|guarantees)\.py|core\.left_out\.py)"
 )
-IN_MLFLOW = {"boto3", "botocore", "mlflow", "sqlalchemy", "starlette", "uvicorn"}
+IN_MLFLOW = {"boto3", "botocore", "mlflow", "sqlalchemy", "starlette", "uvicorn", "werkzeug"}
 IMPORT_ONLY = r"import runpy; runpy.run_module = lambda name, **_: __import__(name); run(\1)"
 EVENT = {
     "metadata": {"uid": "e", "namespace": "ml", "resourceVersion": "8"},

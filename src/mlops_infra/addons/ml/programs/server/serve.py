@@ -29,6 +29,7 @@ def serve(port: str, destination: str) -> None:
         node_keepers,
         operators,
         outputs,
+        passwords,
         places,
         room_routes,
         signed_uploads,
@@ -57,6 +58,7 @@ def serve(port: str, destination: str) -> None:
     # Whenever MLflow's cache of logins expires, all waiting requests would run scrypt at once, so a busy server would
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
     users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)
+    users.generate_password_hash = passwords.hash_of
     app = transfers.gathered(freeing_routes.served(downloads.create_app()))
     app = room_routes.served(room, app)
     app = signed_uploads.served(room, destination, app)
