@@ -33,7 +33,7 @@ def _upstream(name):
     flannel = {"name": "kube-flannel", "args": [], "env": []}
     flannel["resources"] = {"requests": {"cpu": "100m", "memory": "50Mi"}}
     network = {"kind": "ConfigMap", **_named("cfg"), "data": {"net-conf.json": "{}"}}
-    operator = {"args": [], "livenessProbe": {}, "readinessProbe": {}, "startupProbe": {}}
+    operator = {"args": [], "securityContext": {}, "livenessProbe": {}, "readinessProbe": {}, "startupProbe": {}}
     conversion = {"conversion": {"webhook": {"clientConfig": {}}}}
     of_plugin = {"volumes": [], "priorityClassName": "system-node-critical"}
     documents = {

@@ -12,6 +12,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import traits
 from mlops_infra.phases.addon.manifests import brief_documents, find_object, manifests
 from mlops_infra.phases.addon.objects import Manifest, never_deleted
+from mlops_infra.phases.addon.own_lease import free_own_lease
 from mlops_infra.phases.addon.placement import LEASE_SECONDS, RENEW_SECONDS, on_masters
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects, kubectl_prelude
@@ -34,6 +35,8 @@ MOUNT_CERTIFICATE = (
 )
 """A new operator writes its certificate to a Secret, and waits until that is mounted. A kubelet updates the volumes of
 a pod when the pod changes, and else only after a minute or more."""
+_OPERATORS_LEASE = "db9c8771.cnpg.io"
+"""`LeaderElectionID` in the operator's source."""
 _KEEPER_QUERIES = {
     # SQL cannot ask for free space. These rows exceed work_mem, so they go into a temporary file on the volume.
     "keeper_space": {
@@ -86,6 +89,7 @@ def operator_objects(stores: Stores) -> list[Manifest]:
     for probe in ("livenessProbe", "readinessProbe", "startupProbe"):
         manager[probe]["timeoutSeconds"] = 5
     manager["startupProbe"] |= {"periodSeconds": 1, "failureThreshold": 120}
+    documents.insert(documents.index(workload), free_own_lease(workload, _OPERATORS_LEASE))
     lasting = ("CustomResourceDefinition", "Namespace")
     return [never_deleted(one) if one["kind"] in lasting else one for one in documents]
 

@@ -16,6 +16,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.addon.manifests import brief_documents, manifests, pinned_files
 from mlops_infra.phases.addon.objects import Manifest, metadata, never_deleted
+from mlops_infra.phases.addon.own_lease import free_own_lease
 from mlops_infra.phases.addon.placement import LEASE_SECONDS, RENEW_SECONDS, on_masters
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.pod import shipping
@@ -45,6 +46,7 @@ The proportions decide the fair shares: one GPU counts as 8 CPUs or 64 GiB. With
 requests nothing crashes Kueue 0.17.8.
 """
 _SIDECAR = "mlops_infra.addons.queue.programs.sidecar"
+_LEASE = "kueue.x-k8s.io"
 _METRICS_PORT = 9445
 _SERVICE = {"name": "kueue-webhook-service", "namespace": KUEUE.namespace}
 _CONVERTED = ("localqueues", "clusterqueues", "workloads", "cohorts", "multikueueclusters")
@@ -62,7 +64,8 @@ def kueue_objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ..
         programs=shipping.volume(KUEUE.name), programs_folder=shipping.FOLDER,
     )  # fmt: skip
     on_masters(cluster, workload)
-    return *others, workload
+    own_lease = free_own_lease(workload, _LEASE)
+    return *others, own_lease, workload
 
 
 def guaranteed_resource(cluster: Cluster) -> str:
@@ -147,5 +150,10 @@ def _other_resources() -> list[str]:
 def _settings(cluster: Cluster) -> Manifest:
     times = {"lease": LEASE_SECONDS, "renew": RENEW_SECONDS, "timeout": seconds_of(cluster.ml.job_start_timeout)}
     return manifests(
-        "queue/configuration", cluster, teams=_teams(cluster), other_resources=_other_resources(), **times
+        "queue/configuration",
+        cluster,
+        teams=_teams(cluster),
+        other_resources=_other_resources(),
+        lease_name=_LEASE,
+        **times,
     )[0]

@@ -62,6 +62,8 @@ class _Handler(QuietHandler):
     server: WebhookServer
     timeout = 30
     logs_errors = True
+    # The body would wait until the API server has acknowledged the headers.
+    disable_nagle_algorithm = True
 
     def do_GET(self) -> None:
         self.respond(200, "{}", "application/json")
