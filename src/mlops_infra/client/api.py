@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from queue import SimpleQueue
+from typing import TYPE_CHECKING
 
 from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.log_decoder import LogDecoder
@@ -34,11 +35,13 @@ from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.client.serving import endpoints
 from mlops_infra.client.serving.endpoint_keys import Caller, Keys
 from mlops_infra.client.serving.endpoints import Endpoint
-from mlops_infra.client.serving.releases import NewVersion, check_version
-from mlops_infra.client.serving.rollback import roll_back
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
 from mlops_infra.pod.jobs.trials import Trial
+
+if TYPE_CHECKING:
+    # What releases need is imported when one is made, so that a run does not wait for it.
+    from mlops_infra.client.serving.releases import NewVersion
 
 __all__ = [
     "Caller",
@@ -326,6 +329,8 @@ class Client:
 
         `public` allows one that needs no key, in place of one that does.
         """
+        from mlops_infra.client.serving.rollback import roll_back
+
         return roll_back(self.session, name, self._say, to, public=public)
 
     @explaining()
@@ -439,6 +444,8 @@ class Client:
     def prepare_version(
         self, what: str | Sequence[str], endpoint: EndpointOptions, options: Options, *, resume: str
     ) -> NewVersion:
+        from mlops_infra.client.serving.releases import NewVersion, check_version
+
         words = [what] if isinstance(what, str) and what.startswith(("models:", "hf://", "s3://")) else what
         check_words("the command", words)
         check_type("endpoint", endpoint, EndpointOptions, "EndpointOptions(…)")

@@ -11,7 +11,6 @@ from test_launching import _pods, end_runs_one_by_one, next_starter, run_starter
 from test_releases import DEPLOYMENT, SHOP, _gateways  # noqa: F401
 
 from mlops_infra.client.api import InfraError, Options
-from mlops_infra.client.runs import images
 from mlops_infra.pod import starter
 from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.contract.short_disk import SHORT_DISK
@@ -61,7 +60,7 @@ def registry(platform, monkeypatch):
 
     answers = Answers()
     answers.asked = []
-    monkeypatch.setattr(images.httpx, "Client", partial(httpx.Client, transport=httpx.MockTransport(answers.answer)))
+    monkeypatch.setattr(httpx, "Client", partial(httpx.Client, transport=httpx.MockTransport(answers.answer)))
     login = {"REGISTRY": "registry.ml.test", "REGISTRY_USER": "ada", "REGISTRY_PASSWORD": "secret"}
     platform.login = replace(platform.login, variables=VARIABLES | login)
     platform.tell(replace(SETTINGS, mirrored=["ghcr.io"]).to_json())

@@ -3,16 +3,14 @@
 import json
 import signal
 import threading
-import time
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 from stand_in_platform import SETTINGS, stored_recipe
 from stand_in_store import AWAY
 
 from mlops_infra.client.api import Client, InfraError, Options
-from mlops_infra.client.runs import follow
+from mlops_infra.client.runs.changes import Changes
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.run_logins import renew_logins
 from mlops_infra.client.runs.schedules import store_programs
@@ -256,14 +254,15 @@ def test_a_live_log_is_shown_in_the_callers_thread_which_may_stop_the_run(client
 
 
 def test_a_run_is_waited_for_while_mlflow_is_away(platform, client, monkeypatch):
-    def end_the_outage(_):
+    def end_the_outage(*_):
         platform.mlflow.fail(None)
-        monkeypatch.setattr(follow, "time", time)
+        monkeypatch.setattr(Changes, "wait", wait)
         platform.run_pod(run)
 
     run, shown = start(client, "echo once"), []
     platform.mlflow.fail(AWAY)
-    monkeypatch.setattr(follow, "time", SimpleNamespace(monotonic=time.monotonic, sleep=end_the_outage))
+    wait = Changes.wait
+    monkeypatch.setattr(Changes, "wait", end_the_outage)
     assert client.wait(run, show=shown.append).state == "finished" and shown == ["once\n"]
     assert "MLflow does not answer" in "".join(client.said)
     platform.mlflow.fail(AWAY)

@@ -170,10 +170,12 @@ class Session:
         return self.start(read()).result()
 
     async def watch(self, kind: str, labels: str, on_change: Callable[[], None]) -> None:
-        """Calls `on_change` for each object, and then for each change. It ends or fails with its connection."""
+        """Calls `on_change` when the watch has begun, and after each change. It ends or fails with its connection."""
         query = {"labelSelector": labels, "watch": "true", "resourceVersion": "0"}
         async with self._streams.get(path_of(self.namespace, kind), query, ONLY_METADATA) as answer:
-            async for _ in answer.raise_for_status().aiter_lines():
+            answer.raise_for_status()
+            on_change()
+            async for _ in answer.aiter_lines():
                 on_change()
 
     @cached_property

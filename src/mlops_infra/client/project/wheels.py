@@ -15,10 +15,9 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urljoin
 
-import httpx
 from packaging.requirements import Requirement
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.utils import canonicalize_name
@@ -26,6 +25,9 @@ from packaging.version import InvalidVersion, Version
 
 from mlops_infra.client.project.requirements import parsed
 from mlops_infra.common.tls import client_context
+
+if TYPE_CHECKING:
+    import httpx
 
 PYPI = "https://pypi.org/simple"
 PYTHONS = ("3.13", "3.12", "3.14", "3.11", "3.10", "3.15", "3.9", "3.8")
@@ -143,6 +145,8 @@ class Index:
 
     def _ask(self, lines: Sequence[str]) -> tuple[list[Pin], bool]:
         """Returns the pins, and whether the index has all of the project's own."""
+        import httpx  # Only here, because it would delay each run.
+
         pins: list[Pin] = []
         pending = [(requirement, _needed_on(requirement, PYTHONS, {""})) for requirement in parsed(lines)]
         asked, is_complete = set[str](), True

@@ -7,13 +7,14 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from threading import Lock
 from typing import Self
 
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.changes import Changes
 from mlops_infra.client.runs.runs import SAVING_GOES_ON, Run, run_of, with_notes, with_reasons
 from mlops_infra.client.runs.waiting_files import is_silent, notes_by_run
 from mlops_infra.common.json_types import Json
@@ -80,25 +81,30 @@ class Follower:
         If they wait for room or for a repair, it ends too, and leaves the run in the state `saving`.
         """
         start = explained = time.monotonic()
-        while True:
-            try:
-                job = self._look()
-                is_reported = job and RESULT in job["metadata"]["annotations"] and job["spec"]["completions"] == 1
-                if self.run.has_ended and (is_reported or not self.pods):
-                    if outcome := self._outcome():
-                        self.show_stored()
-                        self.run = outcome
-                        self._note_seen_failure()
-                        return
-                elif job and time.monotonic() - explained > 5:
-                    self._explain(job)
-                    explained = time.monotonic()
-            except (UnreachableError, RequestError) as error:
-                if _is_refusal(error):
-                    raise
-                self._tell("the connection is lost; the run is not affected, and its log will continue here")
-            yield self.run
-            time.sleep(min(0.15 + (time.monotonic() - start) / 60, 2))
+        job = None
+        is_stale = True
+        with closing(Changes(self.session, self.run.id)) as changes:
+            while True:
+                try:
+                    is_stale = changes.take() or is_stale
+                    if is_stale:
+                        job = self._look()
+                        is_stale = False
+                    if self._is_over(job):
+                        if outcome := self._outcome():
+                            self.show_stored()
+                            self.run = outcome
+                            self._note_seen_failure()
+                            return
+                    elif job and time.monotonic() - explained > 5:
+                        self._explain(job)
+                        explained = time.monotonic()
+                except (UnreachableError, RequestError) as error:
+                    if _is_refusal(error):
+                        raise
+                    self._tell("the connection is lost; the run is not affected, and its log will continue here")
+                yield self.run
+                changes.wait(min(0.15 + (time.monotonic() - start) / 60, 2))
 
     def catch_up(self, tail: int | None = None) -> None:
         """Shows the log of a run that began earlier. One that goes on is followed also while MLflow is away."""
@@ -152,6 +158,11 @@ class Follower:
                 if text := _last_lines(bytes(held), lines):
                     self._show(name, text)
             self._held = None
+
+    def _is_over(self, job: Json | None) -> bool:
+        """Whether the run has ended, and no pod will add to its log."""
+        is_reported = job and RESULT in job["metadata"]["annotations"] and job["spec"]["completions"] == 1
+        return bool(self.run.has_ended and (is_reported or not self.pods))
 
     def _outcome(self) -> Run | None:
         """Returns how the ended run stands. While its files are saved without anybody's help, it says so instead."""

@@ -6,8 +6,7 @@ import base64
 import re
 from collections.abc import Sequence
 from functools import partial
-
-import httpx
+from typing import TYPE_CHECKING
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.common.image_name import ImageName
@@ -15,7 +14,9 @@ from mlops_infra.common.registry import Endpoint, HttpRequest, HttpResponse, Res
 from mlops_infra.common.tls import client_context
 from mlops_infra.errors import InfraError
 
-_TIMEOUT = httpx.Timeout(5, connect=1.5)
+if TYPE_CHECKING:
+    import httpx
+
 _NAME = re.compile(r"[\w.-]+(:\d+)?(/[a-z0-9][a-z0-9._-]*)+(:\w[\w.-]*)?(@\w+:\w+)?", re.ASCII)
 
 
@@ -51,12 +52,16 @@ def _ask_registry(session: Session, name: ImageName) -> Resolved | None:
         ca_file = variables.get("REGISTRY_CA")
     elif {name.registry, "_default"} & {*session.settings.mirrored} or name.registry.startswith(("localhost", "127.")):
         return None
-    with httpx.Client(verify=client_context(ca_file), timeout=_TIMEOUT) as client:
+    import httpx  # Only here, because it would delay each run.
+
+    with httpx.Client(verify=client_context(ca_file), timeout=httpx.Timeout(5, connect=1.5)) as client:
         lookup = look_up(name, [Endpoint(f"{origin_of(name.registry)}/v2", login)])
         return complete([lookup], partial(_send, client))[0][0]
 
 
 def _send(client: httpx.Client, requests: Sequence[HttpRequest]) -> list[HttpResponse]:
+    import httpx
+
     (request,) = requests
     try:
         answer = client.request(request.method, request.url, headers=request.headers)

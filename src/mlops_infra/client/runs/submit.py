@@ -6,7 +6,7 @@ import os
 import re
 import secrets
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -32,6 +32,7 @@ from mlops_infra.client.runs.runs import (
 from mlops_infra.client.runs.schedules import store_programs
 from mlops_infra.common.image_name import is_pinned
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.threads import in_background
 from mlops_infra.common.waiting import tries
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.full_disks import with_room
@@ -42,7 +43,7 @@ from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.folders import folder_names, is_folder
 from mlops_infra.pod.contract.formats import NewerFormatError
 from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
-from mlops_infra.pod.contract.names import RUN_ACCOUNT
+from mlops_infra.pod.contract.names import RUN_ACCOUNT, job_name_of
 from mlops_infra.pod.contract.order import Gpus, Identity, Inside, Order, Rollout
 from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Recipe
 from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, add_ticket
@@ -89,6 +90,8 @@ class Submission:
     """The command of new code before its values were concealed."""
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
+    _experiment: Future[Json] | None = field(default=None, init=False, repr=False)
+    """MLflow's answer about the experiment, which is asked for while the Job is checked."""
 
     def __post_init__(self) -> None:
         self.session.refuse_old_platform()
@@ -218,6 +221,9 @@ class Submission:
 
     def draft(self, rollout: Rollout | None = None) -> Json:
         """Returns the Job, without its place in MLflow. Raises InfraError if the platform would not start it."""
+        taken = in_background(lambda: self._platform_requests)
+        # This also tells a viewer, before anything is written.
+        trial = in_background(self._try_secret)
         job = self._job(Identity(self.id, self.session.login.person), rollout)
         if self.recipe.priority != "normal" and not self.session.settings.has_queue:
             remedy = "Ask your administrator to set `ml.queue: true` and run `mlops-infra up`."
@@ -228,6 +234,7 @@ class Submission:
         first = with_values(self.recipe, self.recipe.sweep.values[0]) if self.recipe.sweep else self.recipe
         refuse_unusable_folders(self.session, self.recipe)
         self._check_data(first)
+        taken.result()
         if self.recipe.sweep or self.recipe.timetable:
             order = self._order(Identity(self.id, ""), None)
             of_a_run = objects.job(
@@ -238,20 +245,22 @@ class Submission:
             self.refuse_impossible(of_a_run["spec"]["template"], first.nodes, *companions)
         else:
             self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
-        # This also tells a viewer, before anything is written.
-        self.session.api(
-            "POST",
-            "secrets",
-            manifest("Secret", job["metadata"]["name"], stringData=self.secret_entries()),
-            dryRun="All",
-        )
+        trial.result()
         return job
+
+    def _try_secret(self) -> None:
+        secret = manifest("Secret", job_name_of(self.recipe.kind, self.id), stringData=self.secret_entries())
+        self.session.api("POST", "secrets", secret, dryRun="All")
+
+    def _read_experiment(self) -> Json:
+        asked = self.session.tracking.get("experiments/get-by-name", experiment_name=self.recipe.experiment)
+        return dict(asked["experiment"])
 
     @cached_property
     def experiment_id(self) -> str:
         tracking, name = self.session.tracking, self.recipe.experiment
         try:
-            found = tracking.get("experiments/get-by-name", experiment_name=name)["experiment"]
+            found = self._experiment.result() if self._experiment else self._read_experiment()
         except RequestError as error:
             if error.status != 404:
                 raise
@@ -260,7 +269,7 @@ class Submission:
             except RequestError as refusal:
                 if not re.search("already exists", refusal.message):
                     raise
-            found = tracking.get("experiments/get-by-name", experiment_name=name)["experiment"]
+            found = self._read_experiment()
         if found["lifecycle_stage"] != "active":
             remedy = f"mlflow experiments restore --experiment-id {found['experiment_id']}, or use another experiment."
             raise InfraError(f"The experiment {name} was deleted", remedy=remedy)
@@ -275,6 +284,7 @@ class Submission:
     ) -> Json:
         """Creates the Job, and returns it."""
         tracking = self.session.tracking
+        self._experiment = in_background(self._read_experiment)
         self.recipe = with_credentials_tag(self.session, with_limit_tag(self.recipe))
         self.draft(rollout)
         if self.recipe.has_program or self.recipe.sweep:
