@@ -27,7 +27,7 @@ from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, IDLE_TAG, Tracking, tags_of
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.jobs import SCHEDULE_TAG, WAITS, conditions, is_leaving, state_of
+from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG, WAITS, conditions, is_leaving, state_of
 from mlops_infra.pod.contract.load import STOPPED_AS_IDLE
 from mlops_infra.pod.contract.names import ORDER_FILE
 from mlops_infra.pod.contract.order import Order, Result, Rollout
@@ -83,7 +83,6 @@ class Agent:
         result = Result(1)
         try:
             self.keeping = Keeping(self.order, self.job, self.log)
-            self.job.wait_for_predecessors()
             # The code counts also if the diagnosis fails.
             result = Result(self.work(self.keeping))
             result = self.diagnosed(result.exit_code)
@@ -104,7 +103,7 @@ class Agent:
     def work(self, keeping: Keeping) -> int:
         """Prepares and runs the program, or does what the run's kind does instead. Returns its exit code."""
         recipe, when_possible = self.recipe, self.waiting.when_possible
-        if job := self.job.api("GET", f"jobs/{self.job.name}"):
+        if job := self.job.wait_for_predecessors():
             # The last pod was evicted just as it had reported its result, or a backup has brought the Job back.
             if reported := Result.of_job(job):
                 return reported.exit_code
@@ -259,6 +258,9 @@ class Agent:
                 self.log.say("the program's container did not start, so the run continues in a new pod")
                 self.job.start_again()
         keeping.start_saving(program)
+        # Nobody waits for the first line of what a sweep, a schedule or another run starts.
+        if self.installed and not self.recipe.tags.keys() & {PARENT_TAG, SCHEDULE_TAG}:
+            self.installed.prepare_next_run()
         self.monitor = Monitor(self.order, self.job, program, self.log.say)
         self.monitor.start()
         Thread(target=watch_disk, args=(SCRATCH, self.job.take_blame_for_disk), daemon=True).start()
@@ -361,7 +363,7 @@ class Agent:
         if reports:
             job.report(result)
         if self.installed:
-            self.installed.keep_compiled()
+            self.installed.leave_to_next_run()
         return result.exit_code
 
 

@@ -24,6 +24,7 @@ from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.tracking import PROOF_HEADER, Tracking
 from mlops_infra.pod.node_cache.cache_contents import Contents, Kind
+from mlops_infra.pod.node_cache.prepared import prune_prepared
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within, restore_reserve
 from mlops_infra.pod.watchdogs.reserve import ReserveWatch
 
@@ -77,6 +78,7 @@ class CacheWatch:
         self.troubles = Troubles()
         self._due = self._rested = 0.0
         self._stayed_full = False
+        self._runs = runs
         self._reserve = ReserveWatch(runs, say)
 
     def look(self) -> None:
@@ -103,6 +105,10 @@ class CacheWatch:
         return False
 
     def prune(self) -> None:
+        # These come first, because they are the quickest to make again.
+        for namespace, root in self._runs.items():
+            with self.troubles.survived(f"{namespace}: pruning the spare environments"):
+                prune_prepared(root)
         by_disk: dict[int, dict[str, Contents]] = {}
         for namespace, root in self.caches.items():
             with self.troubles.survived(f"{namespace}: pruning the cache"):

@@ -115,17 +115,23 @@ class Job:
             self.stopping.wait(seconds)
         raise StoppedError
 
-    def wait_for_predecessors(self) -> None:
-        """Waits until earlier pods have saved their results. Raises RunError if the run has exhausted a node."""
-        # The pod of a lost node may be gone already, but its Job has counted it.
-        status = (self.api("GET", f"jobs/{self.name}") or {}).get("status", {})
-        self.has_predecessors = bool(status.get("failed") or status.get("uncountedTerminatedPods", {}).get("failed"))
+    def wait_for_predecessors(self) -> Json | None:
+        """Waits until earlier pods have saved their results, and returns the Job as they have left it.
+
+        Raises RunError if the run has exhausted a node.
+        """
         for _ in self.every(1):
             earlier = [pod for name, pod in self.pods().items() if name != self.pod_name and is_leaving(pod)]
             self.has_predecessors = self.has_predecessors or bool(earlier)
             refuse_another_eviction(earlier, self.size)
             if all(map(has_ended, earlier)):
-                return
+                break
+        job: Json | None = self.api("GET", f"jobs/{self.name}")
+        # The pod of a lost node may be gone already, but its Job has counted it.
+        status = (job or {}).get("status", {})
+        if status.get("failed") or status.get("uncountedTerminatedPods", {}).get("failed"):
+            self.has_predecessors = True
+        return job
 
     def meet_peers(self) -> str:
         """Waits until the pods of all ranks can start together, and returns the address of the first."""

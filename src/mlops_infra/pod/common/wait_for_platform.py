@@ -96,7 +96,7 @@ class Waiting:
     def _wait_for_login(self) -> None:
         """Waits for the role of the run's login, which the keeper gives it last. Raises RequestError."""
         server = self._tracking.server
-        for seconds in self._job.every(0.2):
+        for seconds in self._job.every(0.1):
             with ignoring(401, 403):
                 if server.call("GET", "/api/3.0/mlflow/users/roles/list", username=os.environ[USER]).get("roles"):
                     self._awaits_login = False

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from mlops_infra.pod.common import environment
@@ -19,14 +20,17 @@ from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.contract.downloads import PUBLIC, micromamba_package
-from mlops_infra.pod.contract.names import CONDA_LOCK, CONDA_MIRROR, PYTHON_LOCK
+from mlops_infra.pod.contract.names import CONDA_LOCK, CONDA_MIRROR, PYTHON_LOCK, RUNS_FOLDER
 from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.install import cloning, conda, cuda, stored_environment
 from mlops_infra.pod.install.builds import Installer, settings_of_builds
 from mlops_infra.pod.install.frameworks import check_frameworks
+from mlops_infra.pod.install.resolutions import resolve_or_reuse
+from mlops_infra.pod.install.spare import Spare
 from mlops_infra.pod.install.stored_environment import Base
 from mlops_infra.pod.node_cache import cache
+from mlops_infra.pod.node_cache.prepared import PREPARED
 
 _WELL_KNOWN = re.compile(r"(?m)^(?:jax|numpy|tensorflow|torch|transformers)==\S+")
 
@@ -41,10 +45,17 @@ class Installed:
     base: Base | None = None
     packages: str = ""
     """The exact versions of all but the project's own."""
+    spare: Spare | None = None
 
-    def keep_compiled(self) -> None:
-        if self.original:
-            cloning.keep_compiled(ENVIRONMENT, self.original)
+    def prepare_next_run(self) -> None:
+        if self.spare:
+            self.spare.make_soon()
+
+    def leave_to_next_run(self) -> None:
+        """Completes the spare, and keeps what the program has compiled."""
+        if self.original and self.spare:
+            self.spare.complete()
+            cloning.keep_compiled(ENVIRONMENT, self.original, self.spare.path)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,7 +93,7 @@ class Installation:
             of_conda = self._locked(CONDA_LOCK, self._resolve_conda)
             cuda.check_driver(of_conda, self.driver())
             base = self._conda_environment(of_conda)
-        locked = self._locked(PYTHON_LOCK, lambda: environment.resolve(needs, CODE, conda=base, say=self.say))
+        locked = self._locked(PYTHON_LOCK, lambda: self._resolve(base))
         cuda.check_driver(locked, self.driver())
         packages = of_conda + environment.shared_part(locked)
         if needs.as_of and (chosen := _WELL_KNOWN.findall(locked)):
@@ -96,15 +107,34 @@ class Installation:
         )
         original = None
         shared = None
+        spare = None
         if self.order.rollout:
             shared = self._for_release(installer, locked, packages)
         else:
             original = self._cached(installer, locked, of_conda, base)
-            cloning.clone(original, ENVIRONMENT)
+            spare = self._clone(original)
             self._check_torch(packages)
         self._install_project(installer, locked)
         self._make_reachable()
-        return Installed(self._variables(), original, shared, packages)
+        return Installed(self._variables(), original, shared, packages, spare)
+
+    def _resolve(self, base: Path | None) -> str:
+        resolve = partial(environment.resolve, self.needs, CODE, conda=base, say=self.say)
+        # Only the pod of a program has the volume of the runs.
+        if not self.order.recipe.has_program:
+            return resolve()
+        return resolve_or_reuse(self.needs, CODE, Path(RUNS_FOLDER, PREPARED), resolve)
+
+    def _clone(self, original: Path) -> Spare | None:
+        """Gives the pod its own environment. Returns the spare that it can make for the next run."""
+        if not self.order.recipe.has_program:
+            cloning.clone(original, ENVIRONMENT)
+            return None
+        spare = Spare(original, Path(RUNS_FOLDER, PREPARED), ENVIRONMENT)
+        # The same folder as ENVIRONMENT, but a rename cannot cross mounts.
+        if not spare.take(Path(RUNS_FOLDER, os.environ["POD"], WORK.name, ENVIRONMENT.name)):
+            cloning.clone(original, ENVIRONMENT)
+        return spare
 
     def _for_release(self, installer: Installer, locked: str, packages: str) -> Base:
         """Returns the stored environment."""

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.node_cache.guarded_walk import TO_READ, entered, walk
+from mlops_infra.pod.node_cache.prepared import PREPARED
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.snapshots.spool import ENDING, SAVED, STOP, pinned
 
@@ -51,7 +52,7 @@ class ReserveWatch:
         """Measures the folders, and stops the run that has grown most if the disk is short."""
         if not self._roots:
             return
-        places = [place for root in self._roots.values() for place in root.iterdir()]
+        places = [place for root in self._roots.values() for place in root.iterdir() if place.name != PREPARED]
         self._sizes = {place: _size_of(place) for place in places if not (place / SAVED).exists()}
         disk = self._disk()
         self._free = disk.free
