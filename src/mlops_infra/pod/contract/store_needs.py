@@ -145,7 +145,9 @@ def need_of_deployment(deployment: Mapping[str, Any]) -> Need:
     template = deployment["spec"]["template"]
     previous = json.loads(metadata.get("annotations", {}).get(PREVIOUS) or "{}")
     need = _with_named(need, [_program_of(template), _program_of(previous)])
-    if not metadata["name"].startswith("serve-"):
+    # A first version belongs to its release's Job until its packages are stored.
+    is_being_stored = any(owner["kind"] == "Job" for owner in metadata.get("ownerReferences", ()))
+    if is_being_stored or not metadata["name"].startswith("serve-"):
         return need
     conditions = {one["type"]: one for one in deployment.get("status", {}).get("conditions", ())}
     served = Served(
