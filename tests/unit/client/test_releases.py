@@ -4,6 +4,7 @@ import base64
 import json
 import os
 from collections import Counter
+from copy import deepcopy
 from dataclasses import replace
 
 import pytest
@@ -14,9 +15,11 @@ from mlops_infra.client.cli import attached
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs.runs import run_of
 from mlops_infra.client.serving import endpoint_keys, rollback
-from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.common.job import Job, StoppedError
+from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.names import ABOUT
 from mlops_infra.pod.contract.programs_release import PROGRAMS
+from mlops_infra.pod.install.stored_environment import Base
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving import release, replicas
 from mlops_infra.pod.serving.counts import Counts
@@ -147,6 +150,68 @@ def test_the_next_pod_finishes_a_release_whose_pod_was_evicted(platform, client,
     assert platform.run_pod(second) != 0 and not client.get(second).has_ended
     assert platform.run_pod(second) == 0
     assert (client.endpoint("shop").version, client.rollback("shop").version) == (second.id, first.id)
+
+
+PACKAGES = "1/versions/env-key-digest.tar.gz"
+
+
+@pytest.fixture
+def during_upload(platform, monkeypatch, tmp_path):
+    """Gives releases new packages. It returns a list of functions, one of which each upload of these calls first."""
+    steps, roll_out, upload = [], release.Release.roll_out, platform.mlflow.upload
+
+    def with_packages(self, installed, *arguments, **options):
+        (archive := tmp_path / "packages").write_text("packages")
+        roll_out(self, replace(installed, base=Base(PACKAGES, {}, archive)), *arguments, **options)
+
+    def upload_after_step(path, content):
+        if path == PACKAGES:
+            steps.pop(0)()
+        upload(path, content)
+
+    monkeypatch.setattr(release.Release, "roll_out", with_packages)
+    monkeypatch.setattr(platform.mlflow, "upload", upload_after_step)
+    return steps
+
+
+def test_a_version_starts_while_its_packages_are_stored_and_gets_requests_afterwards(platform, client, during_upload):
+    seen = []
+    during_upload += [lambda: seen.append(deepcopy(dict(platform.kubernetes)))] * 2
+    first, second = released(platform, client), released(platform, client)
+    assert seen[0][DEPLOYMENT]["metadata"]["ownerReferences"][0]["kind"] == "Job"
+    assert "ingresses/serve-shop" not in seen[0]
+    assert f"deployments/canary-{second.id}" in seen[1] and f"ingresses/canary-{second.id}" not in seen[1]
+    assert seen[1][DEPLOYMENT]["spec"]["template"]["metadata"]["labels"]["mlops/version"] == first.id
+    assert "ownerReferences" not in seen[1][DEPLOYMENT]["metadata"]
+    assert client.endpoint("shop").version == second.id
+
+
+def test_packages_that_cannot_be_stored_leave_no_endpoint(platform, client, during_upload):
+    def refuse():
+        raise RequestError("", 400, "refused")
+
+    during_upload.append(refuse)
+    assert released(platform, client).state == "failed"
+    assert archives(platform) == endpoint_objects(platform) == []
+
+
+def test_the_next_pod_starts_again_if_the_packages_were_not_stored(platform, client, during_upload, monkeypatch):
+    jobs = []
+
+    def note(job):
+        jobs.append(job)
+
+    def evict():
+        jobs[0].stopping.set()
+        raise StoppedError
+
+    monkeypatch.setattr(Job, "wait_for_predecessors", note)
+    during_upload += [evict, lambda: None]
+    run = serve(client)
+    platform.run_pod(run)
+    assert DEPLOYMENT in platform.kubernetes and PACKAGES not in platform.mlflow
+    assert platform.run_pod(run) == 0
+    assert PACKAGES in platform.mlflow and "ownerReferences" not in platform.kubernetes[DEPLOYMENT]["metadata"]
 
 
 def test_two_releases_of_one_endpoint_exclude_each_other(client):

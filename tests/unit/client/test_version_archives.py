@@ -1,5 +1,6 @@
 """A version's archive has only what its stored environment lacks, and a node fetches each of them once."""
 
+import os
 import shutil
 
 import pytest
@@ -22,8 +23,11 @@ def work(platform, monkeypatch, tmp_path, write):
     return write(dict.fromkeys(names, "stored"), "work")
 
 
-def released(store, change=lambda: None, *, is_shared=True):
-    base = stored_environment.Base(stored_environment.store(store, "1/versions", "key"), stored_environment.stamps())
+def released(store, change=lambda: None, *, is_shared=True, is_on_another_node=True):
+    base = stored_environment.prepare("1/versions", "key", print)
+    store.upload(base.path, base.unstored)
+    if is_on_another_node:
+        shutil.rmtree(archives.cache.CACHE)
     change()
     archive = archives.pack(base if is_shared else None, is_model=True)
     store.upload("version", archive)
@@ -45,12 +49,28 @@ def test_a_second_replica_needs_no_store(work, store, is_shared):
     assert (work / LIBRARY / "torch").is_symlink() == is_shared
 
 
-def test_what_the_project_installs_reaches_the_replica_and_not_the_cache(work, store):
+def test_the_node_of_the_release_does_not_wait_for_the_packages_to_be_stored(work, store):
+    digest = released(store, is_on_another_node=False)
+    del store[stored_environment.find(store, "1/versions", "key")]
+    start_replica(work, store, digest)
+    assert (work / LIBRARY / "torch/__init__.py").read_text() == "stored"
+
+
+def test_packages_of_many_pieces_arrive_whole(work, store, monkeypatch):
+    monkeypatch.setattr(stored_environment, "_PIECE", 1000)
+    content = os.urandom(100_000)
+    (work / LIBRARY / "a.py").write_bytes(content)
+    start_replica(work, store, released(store))
+    assert (work / LIBRARY / "a.py").read_bytes() == content
+
+
+@pytest.mark.parametrize("is_on_another_node", [True, False])
+def test_what_the_project_installs_reaches_the_replica_and_not_the_cache(work, store, is_on_another_node):
     def install():
         (work / LIBRARY / "a.py").unlink()
         (work / LIBRARY / "torch/own.py").write_text("own")
 
-    start_replica(work, store, released(store, install))
+    start_replica(work, store, released(store, install, is_on_another_node=is_on_another_node))
     assert sorted(file.name for file in (work / LIBRARY).rglob("*.py")) == ["__init__.py", "b.py", "own.py"]
     assert not list(archives.cache.CACHE.rglob("own.py"))
 

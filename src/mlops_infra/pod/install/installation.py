@@ -137,7 +137,7 @@ class Installation:
         return spare
 
     def _for_release(self, installer: Installer, locked: str, packages: str) -> Base:
-        """Returns the stored environment."""
+        """Returns the environment that is stored, or that the release has to store."""
         needs = self.needs
         folder = f"{self.order.identity.experiment_id}/versions"
         key = stored_environment.key_of(packages + installer.variant, has_gpus=bool(self.order.recipe.gpus))
@@ -152,8 +152,8 @@ class Installation:
         self._install(installer, locked, ENVIRONMENT, "--link-mode=copy")
         self._check_torch(packages)
         if not path:
-            self.say("storing its packages for this and later versions, which takes minutes with large ones")
-            path = stored_environment.store(self.tracking, folder, key)
+            self.say("compressing its packages")
+            return stored_environment.prepare(folder, key, self.say)
         return Base(path, stored_environment.stamps())
 
     def _check_torch(self, packages: str) -> None:

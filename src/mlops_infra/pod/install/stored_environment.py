@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+import gzip
 import hashlib
 import os
 import platform
+import shutil
+import subprocess
 import sys
-import tarfile
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from typing import IO
 
 from mlops_infra.pod.common.environment import CONTROL, ENVIRONMENT, without_login
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.snapshots.restore import digest_of_file
+from mlops_infra.pod.node_cache import cache
+
+_PIECE = 2**21
+_MOST_THREADS = 8
 
 
 @dataclass(frozen=True)
@@ -21,6 +30,8 @@ class Base:
 
     path: str
     stamps: dict[str, int]
+    unstored: Path | None = None
+    """Its archive, if the release has yet to upload that to `path`."""
 
 
 def key_of(packages: str, *, has_gpus: bool) -> str:
@@ -37,15 +48,54 @@ def find(tracking: Tracking, folder: str, key: str) -> str:
     return next((f"{folder}/{name}" for name in sorted(tracking.entries(folder)) if name.startswith(f"env-{key}-")), "")
 
 
-def store(tracking: Tracking, folder: str, key: str) -> str:
-    """Stores the pod's environment. Its path has its digest, so two releases at once do not overwrite each other."""
+def prepare(folder: str, key: str, say: Callable[[str], None]) -> Base:
+    """Packs the pod's environment, and copies it into the node's cache, where a replica can start from it at once.
+
+    Both come from the pod's own files, which no run can change. The path has the archive's digest, so two releases at
+    once do not overwrite each other.
+    """
     archive = CONTROL / "environment.tar.gz"
-    with tarfile.open(archive, "w:gz", compresslevel=1) as files:
-        files.add(ENVIRONMENT, ENVIRONMENT.name)
-    path = f"{folder}/env-{key}-{digest_of_file(archive)}.tar.gz"
-    tracking.upload(path, archive)
-    archive.unlink()
-    return path
+    path = f"{folder}/env-{key}-{_pack(archive)}.tar.gz"
+    cached(path, lambda entry: shutil.copytree(ENVIRONMENT, entry / ENVIRONMENT.name, symlinks=True), say)
+    return Base(path, stamps(), archive)
+
+
+def _pack(archive: Path) -> str:
+    """Writes the archive of the pod's environment, and returns its digest."""
+    digest = hashlib.sha256()
+    command = ["tar", "-cf", "-", "-C", str(ENVIRONMENT.parent), ENVIRONMENT.name]
+    with archive.open("wb") as file, subprocess.Popen(command, stdout=subprocess.PIPE) as tar:
+        assert tar.stdout
+        for piece in _compress(tar.stdout):
+            digest.update(piece)
+            file.write(piece)
+    if tar.returncode:
+        raise subprocess.CalledProcessError(tar.returncode, command)
+    return digest.hexdigest()
+
+
+def _compress(stream: IO[bytes]) -> Iterator[bytes]:
+    """Yields the pieces of a gzip file. Each is compressed by itself, so that several CPUs can share the work."""
+    threads = min(os.cpu_count() or 1, _MOST_THREADS)
+    pending: deque[Future[bytes]] = deque()
+    with ThreadPoolExecutor(threads) as pool:
+        while piece := stream.read(_PIECE):
+            pending.append(pool.submit(gzip.compress, piece, compresslevel=1))
+            if len(pending) > 2 * threads:
+                yield pending.popleft().result()
+        for compressed in pending:
+            yield compressed.result()
+
+
+def cached(path: str, fill: Callable[[Path], object], say: Callable[[str], None]) -> Path:
+    """Returns the entry of the node's cache with the files of an archive. `fill` writes them if they are missing."""
+
+    def install(entry: Path) -> None:
+        fill(entry)
+        # After a power cut it must not count as whole while its files are empty.
+        subprocess.run(["sync", "-f", entry], check=True)
+
+    return cache.environment_for(f"served {digest_in(path)}", install, cache.CACHE, say)
 
 
 def digest_in(path: str) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import tarfile
 import time
 from contextlib import suppress
@@ -19,7 +18,7 @@ from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.install import cloning
-from mlops_infra.pod.install.stored_environment import Base, digest_in, stamps
+from mlops_infra.pod.install.stored_environment import Base, cached, digest_in, stamps
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.cache_contents import RESERVED_SECONDS
 from mlops_infra.pod.snapshots.restore import digest_of_file
@@ -69,9 +68,9 @@ def unpack(tracking: Tracking, path: str, digest: str) -> None:
         if first and first.name == _MANIFEST.name:
             files.extract(first, WORK, filter="data")
             manifest = json.loads(_MANIFEST.read_bytes())
-            cached = _cached_environment(tracking, manifest["environment"])
-            held.append(cached)
-            cloning.clone(cached / ENVIRONMENT.name, ENVIRONMENT, manifest["linked"])
+            original = _cached_environment(tracking, manifest["environment"])
+            held.append(original)
+            cloning.clone(original / ENVIRONMENT.name, ENVIRONMENT, manifest["linked"])
             for name in manifest["removed"]:
                 (ENVIRONMENT / name).unlink(missing_ok=True)
             held.append(_share_compiled_files(manifest["environment"]))
@@ -104,10 +103,8 @@ def _cached_environment(tracking: Tracking, path: str) -> Path:
         with tarfile.open(archive) as files:
             files.extractall(folder, filter="tar")
         archive.unlink()
-        # After a power cut it must not count as whole while its files are empty.
-        subprocess.run(["sync", "-f", folder], check=True)
 
-    return cache.environment_for(f"served {digest_in(path)}", install, cache.CACHE, say)
+    return cached(path, install, say)
 
 
 def _share_compiled_files(environment: str) -> Path:

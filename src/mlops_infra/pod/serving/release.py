@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import posixpath
 import time
 from collections.abc import Mapping
@@ -61,6 +62,8 @@ class Release:
         deployment = rollout.serving["deployments"]
         self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
         self.path, self.replicas = f"deployments/{self.name}", Replicas(job.api, self.name, job.id)
+        self._unstored: Path | None = None
+        """The archive of the packages, while only this node has them."""
 
     def roll_out(self, installed: Installed, files: str, data: Mapping[str, str], *, is_model: bool) -> None:
         """Raises RunError if the version is rejected. `files` is a digest, and `data` has one for each address."""
@@ -71,6 +74,7 @@ class Release:
         variables = dict(installed.variables)
         if installed.base:
             notes[STORED_ENVIRONMENT] = installed.base.path
+            self._unstored = installed.base.unstored
             variables["PYTHONPYCACHEPREFIX"] = str(COMPILED)
         for objects in (self.serving, self.canary):
             objects["deployments"]["spec"]["template"]["metadata"]["annotations"] |= notes
@@ -79,7 +83,7 @@ class Release:
             own += [{"name": name, "value": literal(value)} for name, value in variables.items() if name not in names]
         # Half a release must not be left unwatched.
         self.job.api.server.retry_seconds = 3600
-        running = self.job.api("GET", self.path)
+        running = self._running()
         if running is None or not self._has_this_version(running):
             if running and not self._is_worth_releasing(running):
                 self._forget(self.template)
@@ -102,6 +106,14 @@ class Release:
                 self.log.say(line.removeprefix("mlops: "))
         time.sleep(INGRESS_DELAY)
         self.log.say("all replicas serve this version")
+
+    def _running(self) -> Json | None:
+        """Returns the endpoint's Deployment. It deletes one that a lost pod has left with unstored packages."""
+        deployment: Json | None = self.job.api("GET", self.path)
+        if deployment and any(owner["kind"] == "Job" for owner in deployment["metadata"].get("ownerReferences", ())):
+            self.job.api("DELETE", self.path)
+            return None
+        return deployment
 
     def _is_worth_releasing(self, running: Json) -> bool:
         """Returns False if this content is served already. Raises RunError if a rollback has withdrawn it."""
@@ -163,9 +175,10 @@ class Release:
         history = Counts()
         if running is None:
             self.log.say(f"starting the first version, which may take {self.rollout.start_timeout} s (--start-timeout)")
-            self._create({"deployments": self.serving["deployments"]})
+            self._start_first_version()
         elif not self._has_this_version(running):
             if self.rollout.replaces:
+                self._store_packages()
                 self._prefetch()
                 history = self.replicas.counts()
                 self.log.say("stopping the old version: the endpoint does not answer until the new one has started")
@@ -188,6 +201,29 @@ class Release:
         for kind in ("ingresses", "horizontalpodautoscalers"):
             self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
         conclude(self.job.api, deployment)
+
+    def _start_first_version(self) -> None:
+        """Its Deployment goes with the Job until the packages are stored, even if this pod is killed."""
+        # With several replicas the preference would keep them from spreading over the nodes.
+        if self.serving["horizontalpodautoscalers"]["spec"]["maxReplicas"] == 1:
+            self._prefer_this_node(self.template)
+        self._create({"deployments": self.serving["deployments"]}, ownerReferences=self._own_job())
+        self._store_packages()
+        self.job.api("PATCH", self.path, {"metadata": {"ownerReferences": None}})
+        self.replicas.replace_unfetched()
+
+    def _prefer_this_node(self, template: Json) -> None:
+        if self._unstored:
+            prefer_nodes(template, [os.environ["NODE"]])
+
+    def _store_packages(self) -> None:
+        """Meanwhile a replica on this node starts from its cache. Those on other nodes keep asking the store."""
+        if archive := self._unstored:
+            self.log.say("storing its packages for this and later versions, which takes minutes with large ones")
+            path = self.template["metadata"]["annotations"][STORED_ENVIRONMENT]
+            self.waiting.when_possible(lambda: self.tracking.upload(path, archive))
+            archive.unlink()
+            self._unstored = None
 
     def _has_this_version(self, deployment: Json) -> bool:
         return version_of(deployment["spec"]["template"]) == self.job.id
@@ -292,7 +328,10 @@ class Release:
         owner = self._own_job()
         try:
             self.log.say("starting the canary")
+            self._prefer_this_node(self.canary["deployments"]["spec"]["template"])
             self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
+            self._store_packages()
+            canary.replace_unfetched()
             self._wait(canary)
             self._try_engine(canary)
             history = self.replicas.counts()

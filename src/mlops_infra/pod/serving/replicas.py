@@ -45,6 +45,12 @@ class Replicas:
         for pod in filter(self._is_new, self._all()):
             self._api("DELETE", f"pods/{pod['metadata']['name']}", gracePeriodSeconds=seconds)
 
+    def replace_unfetched(self) -> None:
+        """Replaces the new ones that have failed to fetch their files, so that those failures do not count."""
+        for pod in self.new():
+            if any(_end_of(status).get("exitCode") for status in pod["status"].get("initContainerStatuses", ())):
+                self._api("DELETE", f"pods/{pod['metadata']['name']}")
+
     def last_lines(self) -> bytes:
         """Returns the end of a new one's log, if that can be read."""
         with suppress(RequestError):
