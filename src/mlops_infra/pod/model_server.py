@@ -24,20 +24,20 @@ from mlops_infra.pod.common.text import say
 from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference import model_predictor
 from mlops_infra.pod.inference.model_calls import Answer, Request
+from mlops_infra.pod.inference.model_memory import PER_BYTE, MemoryLimits, memory_for
 from mlops_infra.pod.inference.model_predictor import Loaded, StartError
 from mlops_infra.pod.inference.model_queue import Queue
 
 _Receive = Callable[[], Awaitable[Json]]
 _Send = Callable[[Json], Awaitable[None]]
-_MOST_BYTES = 256 * 2**20
-"""The size of all requests that a replica holds."""
 _OVERLOADED = Answer.error(503, "The model has more requests than it can answer. Try again.")
 _WITH_THREADS = ("torch", "tensorflow", "jax", "onnxruntime")
 """The libraries that spread one prediction over the CPUs themselves."""
 
 
 class Application:
-    def __init__(self, served: ServedModel, loaded: Loaded, queue: Queue) -> None:
+    def __init__(self, served: ServedModel, loaded: Loaded, queue: Queue, limits: MemoryLimits) -> None:
+        self._limits = limits
         self._queue, self._held = queue, 0
         models = (f"/v2/models/{served.name}", f"/v2/models/{served.name}/versions/{served.version}")
         self._is_v2 = {"/invocations": False, **{f"{model}/infer": True for model in models}}
@@ -76,10 +76,18 @@ class Application:
                     return Answer.error(400, "The request is incomplete.")
                 parts.append(part := message.get("body", b""))
                 size, self._held, has_more = size + len(part), self._held + len(part), message.get("more_body", False)
-                if self._held > _MOST_BYTES or self._queue.is_full:
+                if size * PER_BYTE > self._limits.request:
+                    break
+                if self._held > self._limits.bodies or self._queue.is_full:
                     return _OVERLOADED
-            waiter = self._queue.add(Request(b"".join(parts), content_type, is_v2))
+            request = Request(b"".join(parts), content_type, is_v2)
             parts.clear()
+            if (needed := memory_for(request)) > self._limits.request:
+                # An ingress controller that is cut off while it sends would answer 502.
+                while has_more:
+                    has_more = (await receive()).get("more_body", False)
+                return self._limits.refusal(needed)
+            waiter = self._queue.add(request)
             # The next message comes when the caller has left, or else after the answer.
             leaving = asyncio.ensure_future(receive())
             leaving.add_done_callback(lambda _: self._queue.drop(waiter))
@@ -132,11 +140,14 @@ def main(served: ServedModel) -> None:
         say(hint)
     say(f"version {served.version} of the model is loaded, in {len(workers)} worker(s)")
     queue = Queue(workers, model_predictor.answer_all, _give_up, batch=served.batch, seconds=loaded.seconds)
+    application = Application(
+        served, loaded, queue, MemoryLimits.of_replica(served.memory, loaded.memory, len(workers))
+    )
     # Otherwise each full collection walks through all objects of the libraries, while requests wait.
     gc.freeze()
     # The ingress controller logs the requests. After SIGTERM uvicorn answers those that it has.
     uvicorn.run(
-        Application(served, loaded, queue), host="127.0.0.1", port=served.port, workers=1, timeout_keep_alive=3600,
+        application, host="127.0.0.1", port=served.port, workers=1, timeout_keep_alive=3600,
         log_level="warning", access_log=False, lifespan="off", ws="none", proxy_headers=False, server_header=False,
     )  # fmt: skip
     # An ordinary exit would wait for a worker that hangs.

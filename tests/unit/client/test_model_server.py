@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from local_replica import SOURCE, environment, free_port, model_server, process, until
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
+from mlops_infra.pod.inference.model_memory import MemoryLimits
 from mlops_infra.pod.serving.progress import ModelProgress
 
 pytestmark = pytest.mark.tools
@@ -189,6 +190,30 @@ def test_mistakes_of_callers_get_4xx(columns):
     ]
     assert [call(columns, *request)[0] for request in asked] == [400] * 5
     assert (call(columns, b"a", kind="image/png")[0], call(columns, None, "/nothing")[0]) == (415, 404)
+
+
+@pytest.mark.parametrize(
+    ("start", "part", "end", "kind"),
+    [
+        (b'{"inputs": {"id": [', b"1,", b"1]}}", JSON),
+        (b'{"inputs": {"string": "', b"a" * 16, b'"}}', JSON),
+        (b"id\n", b"1\n", b"", CSV),
+    ],
+)
+def test_a_request_that_needs_too_much_memory_is_refused(columns, start, part, end, kind):
+    status, answer = call(columns, start + part * 5_000_000 + end, kind=kind)
+    assert status == 413 and "the limit is 256 MiB" in answer["error"] and "--memory" in answer["error"]
+    assert call(columns, {"inputs": {"id": [1]}})[0] == 200
+
+
+def test_a_small_parquet_file_with_too_many_values_is_refused(python, columns, tmp_path):
+    write = "import pandas; pandas.DataFrame({'id': [1] * 5_000_000}).to_parquet('table')"
+    subprocess.run([python, "-c", write], check=True, cwd=tmp_path)
+    assert call(columns, (tmp_path / "table").read_bytes(), kind=PARQUET)[0] == 413
+
+
+def test_the_limit_of_a_request_follows_the_memory_that_the_model_leaves():
+    assert MemoryLimits.of_replica(1000 * 2**20, 200 * 2**20, workers=2) == MemoryLimits(200 * 2**20, 200 * 2**20)
 
 
 @pytest.fixture(scope="module")
