@@ -88,9 +88,11 @@ class Application:
                     has_more = (await receive()).get("more_body", False)
                 return self._limits.refusal(needed)
             waiter = self._queue.add(request)
-            # The next message comes when the caller has left, or else after the answer.
-            leaving = asyncio.ensure_future(receive())
-            leaving.add_done_callback(lambda _: self._queue.drop(waiter))
+            await asyncio.sleep(0)  # A short prediction ends within this turn of the event loop.
+            if not waiter.done():
+                # The next message comes when the caller has left, or else after the answer.
+                leaving = asyncio.ensure_future(receive())
+                leaving.add_done_callback(lambda _: self._queue.drop(waiter))
             return await waiter
         finally:
             self._held -= size

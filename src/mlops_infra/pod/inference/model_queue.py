@@ -6,7 +6,8 @@ import asyncio
 import os
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import Executor
+from concurrent.futures import Executor, Future, TimeoutError  # Python 3.10 has one of its own.
+from contextlib import suppress
 from functools import partial
 
 from mlops_infra.pod.inference.model_calls import Answer, Request
@@ -19,6 +20,8 @@ _LARGEST_BATCH = 8 * 2**20
 """The bytes of requests from which no further one is joined."""
 _TURNS_TO_READ = 4
 """The turns of the event loop in which a request gets from its socket into the queue."""
+_SHORT_WAIT = 0.02
+"""The seconds for which the event loop itself may wait for a prediction, and so the most that it delays a probe."""
 _Waiter = asyncio.Future[Answer]
 
 
@@ -95,8 +98,16 @@ class Queue:
         while self._free and self._waiting:
             worker, taken = self._free.pop(), self._take()
             self._busy[worker] = time.monotonic(), len(taken)
-            work = asyncio.get_running_loop().run_in_executor(worker, self._answer_all, list(taken.values()))
-            work.add_done_callback(partial(self._finish, worker, list(taken)))
+            work = worker.submit(self._answer_all, list(taken.values()))
+            finish = partial(self._finish, worker, list(taken))
+            if self._size == 1 and not self._has_many_callers and self._seconds < _SHORT_WAIT / 2:
+                # Waking the event loop from the worker's thread would cost several more changes of thread.
+                with suppress(TimeoutError):
+                    work.exception(_SHORT_WAIT)
+            if work.done():
+                finish(work)
+            else:
+                work.add_done_callback(partial(asyncio.get_running_loop().call_soon_threadsafe, finish))
 
     def _take(self) -> dict[_Waiter, Request]:
         taken, size = dict[_Waiter, Request](), 0
@@ -109,7 +120,7 @@ class Queue:
             del self._waiting[waiter]
         return taken
 
-    def _finish(self, worker: Executor, waiters: list[_Waiter], work: asyncio.Future[list[Answer]]) -> None:
+    def _finish(self, worker: Executor, waiters: list[_Waiter], work: Future[list[Answer]]) -> None:
         if error := work.exception():
             self._give_up(error)
             return
@@ -121,4 +132,5 @@ class Queue:
         self._finished += 1
         self._free.append(worker)
         self._has_many_callers = count + len(self._waiting) > 1
-        self._dispatch_when_read()
+        if self._waiting:
+            self._dispatch_when_read()
