@@ -1,8 +1,9 @@
-"""The informer, and how much the keeper and the queue read with it. The API is a stand-in in memory."""
+"""The informer, and how much the keeper, the queue and a sweep read with it. The API is a stand-in in memory."""
 
 import json
 from base64 import b64encode
 from contextlib import contextmanager
+from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -16,8 +17,9 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common import informer
 from mlops_infra.pod.common.informer import Informer
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.jobs import ID
+from mlops_infra.pod.contract.jobs import ID, PARENT
 from mlops_infra.pod.contract.run_login import TICKET
+from mlops_infra.pod.jobs import sweep
 
 COMPLETE = {"conditions": [{"type": "Complete", "status": "True"}]}
 
@@ -196,7 +198,30 @@ def bytes_of_the_queue(runs):
     return sent
 
 
-@pytest.mark.parametrize("bytes_for_each", [bytes_of_the_keeper, bytes_of_the_queue])
+def bytes_of_a_sweep(runs):
+    api = StandInApi()
+    values = [{"n": str(number)} for number in range(runs)]
+    order = SimpleNamespace(recipe=SimpleNamespace(sweep=SimpleNamespace(values=values, at_most=runs)))
+    job = Mock(id="a0", api=api, every=lambda _: (0 for _ in count()))
+    running = sweep.RunningSweep(order, job, Mock(), Mock(when_possible=lambda _: []), Mock())
+    under_way = []
+
+    def put(id_, status):
+        api.put("jobs", id_, {ID: id_, PARENT: "a0"}, spec={"padding": "x" * 8000}, status=status)
+
+    def start(id_):
+        put(id_, {})
+        under_way.append(id_)
+        running._started.add(id_)
+
+    running._start = start
+    running._tell_progress = lambda: put(under_way.pop(), COMPLETE)
+    running._start_all(lambda: None)
+    assert list(running._codes.values()) == [0] * runs
+    return api.sent / runs
+
+
+@pytest.mark.parametrize("bytes_for_each", [bytes_of_the_keeper, bytes_of_the_queue, bytes_of_a_sweep])
 def test_each_of_200_runs_costs_no_more_bytes_from_the_api_than_each_of_10(monkeypatch, bytes_for_each):
     # The clock stands still, and each look follows one watch in place of the informer's thread.
     for module in (informer, run_logins):

@@ -76,6 +76,22 @@ def _encode_strings(secret):
         secret.setdefault("data", {})[key] = b64encode(text.encode()).decode()
 
 
+class StandInInformer:
+    """Lists the objects at each look, and never waits."""
+
+    def __init__(self, api, path, keep, **selectors):
+        self.current = lambda: [keep(item) for item in api("GET", path.rpartition("/")[2], **selectors)["items"]]
+
+    def start(self):
+        pass
+
+    def stop(self):
+        pass
+
+    def wait(self, _seconds):
+        return True
+
+
 class StandInKubernetes(dict):
     """The objects of one namespace, by `KIND/NAME`. It is called like `pod.api.Api`.
 
@@ -313,6 +329,7 @@ class StandInPlatform:
                     patch.setattr(module, key, work / value.relative_to("/work"))
             replaced = {"CACHE": node_cache, "SCRATCH": (work,), "RUNS_FOLDER": work.parents[1]}
             replaced |= {"Api": lambda *_, **__: self.kubernetes, "Tracking": lambda *_, **__: self.mlflow}
+            replaced["Informer"] = StandInInformer
             for key in replaced.keys() & vars(module).keys():
                 patch.setattr(module, key, replaced[key])
         patch.setattr(cache, "view_of", lambda pod: node_cache / "views" / pod)

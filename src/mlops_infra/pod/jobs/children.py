@@ -169,11 +169,16 @@ class Launcher:
         board = json.loads(published["data"]["json"]) if published else {}
         return with_memory(self._order.placement, recipe, self._nodes(), board)
 
-    def start(self, id_: str, recipe: Recipe, secret: Mapping[str, str], title: str = "") -> None:
-        """Starts a run, unless it has ended. This can be repeated. `secret` is the data of its Secret."""
+    def start(
+        self, id_: str, recipe: Recipe, secret: Mapping[str, str], title: str = "", *, is_new: bool = False
+    ) -> None:
+        """Starts a run, unless it has ended. This can be repeated. `secret` is the data of its Secret.
+
+        `is_new` says that MLflow has no record of it, which spares a search among all runs of the experiment.
+        """
         tracking, parent, settings = self._tracking, self._order.identity, site_settings()
         identity, locks = Identity(id_, parent.person, experiment_id=parent.experiment_id), self._locks
-        earlier = recorded(tracking, parent.experiment_id, id_)
+        earlier = None if is_new else recorded(tracking, parent.experiment_id, id_)
         if earlier and earlier["info"]["status"] != "RUNNING":
             return
         identity = _at(identity, earlier) if earlier else record(tracking, recipe, identity, title)
