@@ -107,6 +107,16 @@ def test_the_grant_shows_its_certificate_to_the_server_with_the_given_name(site)
     assert session.api("GET", "pods") == {"has_certificate": True, "token": None}
 
 
+def test_a_kubeconfig_that_kubectl_has_written_again_has_relative_paths(site, tmp_path):
+    session = site.session()
+    (tmp_path / "config").write_text(
+        f"clusters:\n- cluster:\n    certificate-authority: ca.crt\n    server: {site.url}\n"
+        f"    tls-server-name: {NAME}\n"
+        "users:\n- user:\n    client-certificate: both.pem\n    client-key: both.pem\n"
+    )
+    assert session.api("GET", "pods")["has_certificate"]
+
+
 def test_a_server_with_another_name_is_refused(site):
     with pytest.raises(UnreachableError, match="does not have a valid certificate"):
         site.session(server=site.url, **{"tls-server-name": "other.test"}).api("GET", "pods")

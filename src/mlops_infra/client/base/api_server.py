@@ -31,16 +31,19 @@ class ApiServer:
         if "KUBECONFIG" not in login.variables:
             url = url_in_cluster()
             return cls(url, account_ca_file(), proxy=_proxy_for(url))
+        kubeconfig = Path(login.variables["KUBECONFIG"])
         try:
-            config = json.loads(Path(login.variables["KUBECONFIG"]).read_bytes())
+            config = json.loads(kubeconfig.read_bytes())
         except ValueError:
-            config = _as_yaml(Path(login.variables["KUBECONFIG"]))
+            config = _as_yaml(kubeconfig)
         cluster = config["clusters"][0]["cluster"]
         user = config["users"][0]["user"]
+        # When kubectl writes the file again, it makes the paths relative to this folder.
+        folder = kubeconfig.parent
         return cls(
             url=cluster["server"].rstrip("/"),
-            ca_file=cluster["certificate-authority"],
-            certificate_and_key=(user["client-certificate"], user["client-key"]),
+            ca_file=str(folder / cluster["certificate-authority"]),
+            certificate_and_key=(str(folder / user["client-certificate"]), str(folder / user["client-key"])),
             tls_name=cluster.get("tls-server-name"),
             proxy=cluster.get("proxy-url") or _proxy_for(cluster["server"]),
         )
