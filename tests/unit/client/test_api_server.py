@@ -142,6 +142,17 @@ def test_the_hint_for_a_dead_proxy_has_a_value_that_works(site, monkeypatch):
         assert site.session(**cluster).api("GET", "pods")
 
 
+def test_the_hint_needs_no_kubeconfig_that_a_new_login_has_deleted(site, tmp_path, monkeypatch):
+    monkeypatch.setenv("HTTPS_PROXY", site.proxy)
+    session = site.session(**{"tls-server-name": "other.test"})
+    with pytest.raises(UnreachableError):
+        session.api("GET", "pods")
+    (tmp_path / "config").unlink()
+    with pytest.raises(UnreachableError) as caught:
+        session.api("GET", "pods")
+    assert f"NO_PROXY={NAME},.ml.test;" in caught.value.remedy
+
+
 def test_inside_a_run_each_request_has_the_present_token(site, tmp_path, monkeypatch):
     monkeypatch.setattr(api, "_ACCOUNT", tmp_path)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", NAME)

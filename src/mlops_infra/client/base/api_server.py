@@ -63,11 +63,13 @@ class ApiServer:
         return {} if self.certificate_and_key else {"Authorization": account_authorization()}
 
 
-def proxy_hint(login: Login) -> str:
-    """Returns a space and the advice for a server that does not answer, if the variables name a proxy."""
-    if not getproxies().keys() & {"https", "all"}:
-        return ""
-    api_host = urlsplit(ApiServer.of(login).url).hostname
+def has_proxy_variable() -> bool:
+    return bool(getproxies().keys() & {"https", "all"})
+
+
+def proxy_hint(login: Login, server: ApiServer) -> str:
+    """Returns a space and the advice for a server that does not answer while the variables name a proxy."""
+    api_host = urlsplit(server.url).hostname
     domain = (urlsplit(login.variables["MLFLOW_TRACKING_URI"]).hostname or "").removeprefix("mlflow")
     return f" To bypass your proxy, set NO_PROXY={api_host},{domain}; a range of addresses has no effect."
 

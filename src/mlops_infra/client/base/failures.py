@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from mlops_infra.client.base.api_server import proxy_hint
+from mlops_infra.client.base.api_server import ApiServer, has_proxy_variable, proxy_hint
 from mlops_infra.client.base.login import NEW_GRANT, current
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.pod.common.notes import how_to_free_room, why_full
@@ -45,7 +45,9 @@ def explained(error: Exception) -> InfraError | None:
         remedy = NEW_GRANT if error.status in (401, 403) else ""
         return InfraError("MLflow rejected the request", details=error.message, remedy=remedy)
     remedy = "Try again."
-    with suppress(InfraError):  # `mlops login` may not have stored a login yet.
-        remedy += proxy_hint(current())
+    if has_proxy_variable():
+        with suppress(InfraError):  # `mlops login` may not have stored a login yet.
+            login = current()
+            remedy += proxy_hint(login, ApiServer.of(login))
     remedy += " If your network and DNS work, ask your administrator to run `mlops-infra ml status`."
     return UnreachableError(f"MLflow at {error.url} does not answer", details=error.message, remedy=remedy)

@@ -16,7 +16,7 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 
 from mlops_infra import __version__
-from mlops_infra.client.base.api_server import ApiServer, proxy_hint
+from mlops_infra.client.base.api_server import ApiServer, has_proxy_variable, proxy_hint
 from mlops_infra.client.base.login import NEW_GRANT, Login
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.threads import in_background
@@ -254,7 +254,9 @@ class Session:
         brief = f"The Kubernetes API of {self.login.platform} does not answer"
         if REFUSED in details:
             brief = f"The server at the API's address does not have a valid certificate of {self.login.platform}"
-        remedy = f"Check your network or VPN, and try again.{proxy_hint(self.login)}"
+        remedy = "Check your network or VPN, and try again."
+        if has_proxy_variable():
+            remedy += proxy_hint(self.login, self._server)
         remedy += " If it lasts, ask your administrator to run `mlops-infra doctor`."
         return UnreachableError(brief, details=details, remedy=remedy)
 
