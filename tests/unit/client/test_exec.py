@@ -147,6 +147,17 @@ def test_a_pulled_version_is_no_conflict(notebook):
     assert texts(notebook.top)["train.py"] == "later"
 
 
+def test_going_back_to_a_pulled_version_conflicts_with_a_change_there(notebook):
+    notebook.pull("train.py")
+    write(notebook.project, {"train.py": "1"})
+    notebook.send()
+    write(notebook.top, {"train.py": "2"})
+    write(notebook.project, {"train.py": "0"})
+    with pytest.raises(InfraError, match=f"both here and in {ID}: train.py"):
+        notebook.send()
+    assert texts(notebook.top)["train.py"] == "2"
+
+
 def test_a_second_copy_undoes_nothing(notebook, tmp_path):
     second = shutil.copytree(notebook.project, tmp_path / "second")
     write(notebook.project, {"train.py": "first"})

@@ -151,7 +151,7 @@ def _pulled_marks(id_: str) -> set[str]:
 
 def _plan(
     changes: Mapping[str, Version],
-    common: Mapping[str, Version],
+    record: Record,
     there: Mapping[str, str],
     pulled: Collection[str],
     *,
@@ -159,7 +159,7 @@ def _plan(
 ) -> _Plan:
     plan = _Plan()
     for name, version in changes.items():
-        before = common.get(name, _NOTHING).mark
+        before = record.common.get(name, _NOTHING).mark
         if version.mark in (before, there[name]):
             continue
         is_unchanged_there = there[name] == before
@@ -169,7 +169,7 @@ def _plan(
             plan.kept.append(name)
         elif is_unchanged_there or overwrite:
             plan.writes[name] = there[name]
-        elif version.mark in pulled:
+        elif version.mark in pulled and version.mark not in record.history.get(name, ()):
             continue  # The change came from the notebook, which has gone on since.
         elif there[name] in pulled:
             plan.writes[name] = there[name]
@@ -189,7 +189,7 @@ def _send(
 ) -> None:
     id_ = receiver.id
     there = receiver.ask("compare", names=list(changes))
-    plan = _plan(changes, record.common, there, _pulled_marks(id_), overwrite=overwrite)
+    plan = _plan(changes, record, there, _pulled_marks(id_), overwrite=overwrite)
     if plan.conflicts:
         raise InfraError(
             f"Nothing was run: changed both here and in {id_}: {some_of(plan.conflicts)}",
