@@ -9,6 +9,8 @@ from test_releases import SHOP, _gateways  # noqa: F401
 
 from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.main import run as mlops
+from mlops_infra.client.project.env_files import PATHS_TAG, read_env_files
+from mlops_infra.client.runs.prepare import submission_of_tree
 
 WITH_FILE = Options(image="debian:12", env_files=[".env"])
 
@@ -88,6 +90,17 @@ def test_the_file_is_not_sent_whatever_its_name(client, write, given):
     (root / "link").symlink_to("env.prod")
     submission = client.prepare_run(["true"], replace(WITH_FILE, env_files=[given]), again="", resume="")
     assert "env.prod" not in submission.code.files
+
+
+@pytest.mark.parametrize(("given", "tag"), [([], "[]"), (["proxy.conf", "../../outer.env"], '["sub/proxy.conf"]')])
+def test_a_notebook_records_the_paths_in_its_project(client, write, given, tag):
+    root = write({"sub/proxy.conf": "HTTPS_PROXY=http://ada:s3cr3t@proxy.test", "a.py": ""})
+    (root.parent / "outer.env").write_text("A=1")
+    options = replace(WITH_FILE, env_files=given)
+    passed = read_env_files(options, root / "sub", print)
+    recipe = options.recipe("notebook", ["true"])
+    submission = submission_of_tree(client.session, recipe, [], root / "sub", print, env_files=passed)
+    assert submission.recipe.tags[PATHS_TAG] == tag
 
 
 def said_of(client, command=("true",), options=WITH_FILE):

@@ -14,6 +14,7 @@ import pytest
 
 from mlops_infra.client.base.login import Login, home
 from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.env_files import EnvFiles
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.runs import exec_channel, exec_setup, exec_sync, pull
 from mlops_infra.client.runs.exec_channel import Connection, Receiver, remembered_connection
@@ -110,6 +111,17 @@ def test_secrets_results_and_ignored_files_stay_here(notebook):
     notebook.send()
     assert texts(notebook.top) == before
     assert sorted(line.split()[0] for line in notebook.said) == [".env", "settings.txt"]
+
+
+def test_the_env_files_that_the_recipe_names_stay_here(notebook):
+    tags = EnvFiles(frozenset({notebook.project / "lib/proxy.conf"})).paths_tag(notebook.project)
+    notebook.recipe = replace(notebook.recipe, secrets=["WORD"], tags=tags)
+    expected = texts(notebook.top) | {"example.txt": "WORD="}
+    write(notebook.project, {"lib/proxy.conf": "HTTPS_PROXY=proxy.test", "example.txt": "WORD="})
+    notebook.send()
+    notebook.send()
+    assert texts(notebook.top) == expected
+    assert [line.split()[0] for line in notebook.said] == ["lib/proxy.conf"]
 
 
 @pytest.mark.parametrize("name", ["train.py", "new.py"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -18,6 +19,8 @@ from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
 from mlops_infra.pod.contract.secret_files import NAME_OF_A_CREDENTIAL, SETTINGS_TAG
 
+PATHS_TAG = "mlops.env_files"
+"""The tag of a notebook with a JSON list of its files of `--env-file`, which `mlops exec` must not send."""
 _OF_THE_PLATFORM = re.compile(
     r"MLOPS_(RUN|POD|HOME|NAMESPACE|INSIDE)|MLFLOW_(TRACKING_\w+|REGISTRY_URI|RUN_ID|EXPERIMENT_ID|WORKSPACE)"
     r"|USER|HOME|PATH|TMPDIR|LD_LIBRARY_PATH|LD_PRELOAD|PYTHONHOME|VIRTUAL_ENV|CONDA_PREFIX"
@@ -56,6 +59,11 @@ class EnvFiles:
         """Returns the tag that names the ordinary settings, so that a result is not withheld for a model's name."""
         settings = [name for name in sorted(self.secrets) if not is_credential(name, self.secrets[name])]
         return {SETTINGS_TAG: ",".join(settings)} if settings else {}
+
+    def paths_tag(self, root: Path) -> dict[str, str]:
+        """Returns the tag that names the files in this project. An empty list says that there are none."""
+        names = sorted(path.relative_to(root).as_posix() for path in self.paths if path.is_relative_to(root))
+        return {PATHS_TAG: json.dumps(names)}
 
     def secrets_for_repeating(self, names: list[str], say: Callable[[str], None]) -> Mapping[str, str]:
         """Returns the secrets for a run that repeats one with secrets of these names."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import posixpath
 import re
 import time
@@ -13,6 +14,7 @@ from tempfile import TemporaryDirectory
 from mlops_infra.client.base.login import home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.env_files import PATHS_TAG
 from mlops_infra.client.project.files import lenient_text_of
 from mlops_infra.client.project.tree import Tree, git
 from mlops_infra.client.runs.exec_channel import LONGEST_PAUSE, Connection
@@ -68,9 +70,13 @@ def first_record(session: Session, id_: str, tree: Tree, say: Callable[[str], No
     code = Snapshot.from_bytes(session.tracking.download(recipe.code))
     if not overwrite:
         refuse_other_project(id_, tree, recipe, code.entries)
-    env_files = find_env_files(tree, recipe.secrets, code.entries)
+    if PATHS_TAG in recipe.tags:
+        env_files = json.loads(recipe.tags[PATHS_TAG])
+    else:
+        env_files = _guess_env_files(tree, recipe.secrets, code.entries)
     for name in env_files:
-        say(f"{name} is left out: it sets a secret of the notebook")
+        if name in tree.files:
+            say(f"{name} is left out: it may hold secrets of the notebook")
     needs = recipe.needs
     return Record(
         common=_versions_in(code, posixpath.dirname(recipe.code), tree, session.tracking),
@@ -99,8 +105,8 @@ def refuse_other_project(id_: str, tree: Tree, recipe: Recipe, sent: Collection[
     )
 
 
-def find_env_files(tree: Tree, secrets: Collection[str], sent: Collection[str]) -> list[str]:
-    """Returns the files that `--env-file` may have kept from the notebook. A recipe has only the names in them."""
+def _guess_env_files(tree: Tree, secrets: Collection[str], sent: Collection[str]) -> list[str]:
+    """Returns the files that `--env-file` may have kept from a notebook of 0.5, whose recipe has no paths."""
     if not secrets:
         return []
     assignment = re.compile(rf"(?m)^\s*(export\s+)?({'|'.join(map(re.escape, secrets))})\s*=")

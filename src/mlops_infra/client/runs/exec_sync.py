@@ -53,7 +53,7 @@ class Record:
     has_own_image: bool = False
     package_file: str = ""
     env_files: list[str] = field(default_factory=list)
-    """The files with the notebook's secrets, which are never sent."""
+    """The files of the notebook's `--env-file`, which are never sent."""
     left_out: list[str] = field(default_factory=list)
     """The files that a notice has named as left out."""
     history: dict[str, list[str]] = field(default_factory=dict)

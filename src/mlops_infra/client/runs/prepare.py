@@ -155,6 +155,8 @@ def submission_of_tree(
             say(notice)
     if not is_release:
         recipe = replace(recipe, tags=recipe.tags | env_files.tags())
+    if recipe.kind == "notebook":
+        recipe = replace(recipe, tags=recipe.tags | env_files.paths_tag(tree.root))
     usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
     if outer:
         usual_experiment = around.experiment
