@@ -10,6 +10,7 @@ from test_releases import SHOP, _gateways  # noqa: F401
 from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.project.env_files import PATHS_TAG, read_env_files
+from mlops_infra.client.project.tree import git
 from mlops_infra.client.runs.prepare import submission_of_tree
 
 WITH_FILE = Options(image="debian:12", env_files=[".env"])
@@ -95,6 +96,7 @@ def test_the_file_is_not_sent_whatever_its_name(client, write, given):
 @pytest.mark.parametrize(("given", "tag"), [([], "[]"), (["proxy.conf", "../../outer.env"], '["sub/proxy.conf"]')])
 def test_a_notebook_records_the_paths_in_its_project(client, write, given, tag):
     root = write({"sub/proxy.conf": "HTTPS_PROXY=http://ada:s3cr3t@proxy.test", "a.py": ""})
+    git(root, "init", "-q")
     (root.parent / "outer.env").write_text("A=1")
     options = replace(WITH_FILE, env_files=given)
     passed = read_env_files(options, root / "sub", print)

@@ -57,7 +57,7 @@ class Record:
     left_out: list[str] = field(default_factory=list)
     """The files that a notice has named as left out."""
     history: dict[str, list[str]] = field(default_factory=dict)
-    """All marks that a file has had in `common`, was about to get, or was to lose in the notebook, if it has changed."""
+    """All marks that a changed file has had in `common`, was about to get, or was about to lose in the notebook."""
     pod_started: int = 0
     """The pod that is known to have got `common`. It is 0 during a transfer."""
 

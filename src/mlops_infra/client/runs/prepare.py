@@ -153,10 +153,7 @@ def submission_of_tree(
     if env_files.paths:
         for notice in notices_about_readers(tree, recipe.command):
             say(notice)
-    if not is_release:
-        recipe = replace(recipe, tags=recipe.tags | env_files.tags())
-    if recipe.kind == "notebook":
-        recipe = replace(recipe, tags=recipe.tags | env_files.paths_tag(tree.root))
+    recipe = replace(recipe, tags=recipe.tags | _env_file_tags(recipe.kind, env_files, tree.root))
     usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
     if outer:
         usual_experiment = around.experiment
@@ -189,6 +186,14 @@ def submission_of_tree(
         calls_mlops=calls_mlops(tree, command.words),
         command_with_values=command_with_values,
     )
+
+
+def _env_file_tags(kind: str, env_files: EnvFiles, root: Path) -> dict[str, str]:
+    if kind == "release":
+        return {}
+    if kind == "notebook":
+        return env_files.tags() | env_files.paths_tag(root)
+    return env_files.tags()
 
 
 def submission_of_run(session: Session, run: Run, options: Options, say: Callable[[str], None]) -> Submission:
