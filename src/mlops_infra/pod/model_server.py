@@ -109,9 +109,9 @@ def start_workers(served: ServedModel) -> tuple[list[Executor], Loaded]:
     workers: list[Executor] = [ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))]
     loaded = workers[0].submit(model_predictor.load, served).result()
     room = served.memory or _available_memory() // 2
-    count = max(min(int(served.cpus), int(room * 0.8) // loaded.memory - 1), 1)
+    count = max(min(int(served.cpus), int(room * 0.8) // loaded.peak_memory - 1), 1)
     if count < int(served.cpus):
-        say(f"only {count} of the CPUs get a worker, because each needs {loaded.memory // 2**20} MiB (--memory)")
+        say(f"only {count} of the CPUs get a worker, because each needs {loaded.peak_memory // 2**20} MiB (--memory)")
     workers += (ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) for _ in range(count - 1))
     for loading in [worker.submit(model_predictor.load, served) for worker in workers[1:]]:
         loading.result()
@@ -143,7 +143,7 @@ def main(served: ServedModel) -> None:
     say(f"version {served.version} of the model is loaded, in {len(workers)} worker(s)")
     queue = Queue(workers, model_predictor.answer_all, _give_up, batch=served.batch, seconds=loaded.seconds)
     application = Application(
-        served, loaded, queue, MemoryLimits.of_replica(served.memory, loaded.memory, len(workers))
+        served, loaded, queue, MemoryLimits.of_replica(served.memory, loaded.kept_memory, len(workers))
     )
     # Otherwise each full collection walks through all objects of the libraries, while requests wait.
     gc.freeze()

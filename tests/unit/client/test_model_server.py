@@ -15,7 +15,8 @@ from hypothesis import strategies as st
 
 from local_replica import SOURCE, environment, free_port, model_server, process, until
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
-from mlops_infra.pod.inference.model_memory import MemoryLimits
+from mlops_infra.pod.inference.model_calls import Request
+from mlops_infra.pod.inference.model_memory import MemoryLimits, memory_for
 from mlops_infra.pod.serving.progress import ModelProgress
 
 pytestmark = pytest.mark.tools
@@ -196,20 +197,46 @@ def test_mistakes_of_callers_get_4xx(columns):
     ("start", "part", "end", "kind"),
     [
         (b'{"inputs": {"id": [', b"1,", b"1]}}", JSON),
-        (b'{"inputs": {"string": "', b"a" * 16, b'"}}', JSON),
+        (b'{"inputs": {"string": "', b"a" * 9, b'"}}', JSON),
         (b"id\n", b"1\n", b"", CSV),
     ],
 )
 def test_a_request_that_needs_too_much_memory_is_refused(columns, start, part, end, kind):
-    status, answer = call(columns, start + part * 5_000_000 + end, kind=kind)
-    assert status == 413 and "the limit is 256 MiB" in answer["error"] and "--memory" in answer["error"]
+    status, answer = call(columns, start + part * 12_000_000 + end, kind=kind)
+    assert status == 413 and "the limit is 384 MiB" in answer["error"] and "--memory" in answer["error"]
     assert call(columns, {"inputs": {"id": [1]}})[0] == 200
 
 
 def test_a_small_parquet_file_with_too_many_values_is_refused(python, columns, tmp_path):
-    write = "import pandas; pandas.DataFrame({'id': [1] * 5_000_000}).to_parquet('table')"
+    write = "import pandas; pandas.DataFrame({'id': [True] * 30_000_000}).to_parquet('table')"
     subprocess.run([python, "-c", write], check=True, cwd=tmp_path)
     assert call(columns, (tmp_path / "table").read_bytes(), kind=PARQUET)[0] == 413
+
+
+def test_the_usual_limit_admits_16_images_but_not_90_mib_of_short_numbers():
+    limit = MemoryLimits.of_replica(0, 0, workers=1).request
+    images = json.dumps({"inputs": [[[[-0.12345678901234566] * 224] * 224] * 3] * 16}).encode()
+    row = b"[12.4,0.9,1.4,10.6,88,2,0.6,0,0.4,2,1,1.8,520],"
+    assert memory_for(Request(images)) < limit < memory_for(Request(row * (90 * 2**20 // len(row))))
+
+
+def test_a_parquet_file_of_five_million_floats_is_within_the_limit(python, columns, tmp_path):
+    table = "pandas.DataFrame(numpy.random.rand(100_000, 50)).rename(columns=str).assign(id=1)"
+    subprocess.run([python, "-c", f"import numpy, pandas; {table}.to_parquet('table')"], check=True, cwd=tmp_path)
+    assert call(columns, (tmp_path / "table").read_bytes(), kind=PARQUET)[0] != 413
+
+
+def test_memory_that_was_needed_only_for_loading_does_not_count_as_kept(python, models):
+    script = (
+        "from mlops_infra.pod.contract.order import ServedModel\n"
+        "from mlops_infra.pod.inference.model_predictor import load\n"
+        "len(b'1' * 500 * 2**20)\n"
+        "loaded = load(ServedModel(name='m', version='1', port=1))\n"
+        "print(loaded.kept_memory, loaded.peak_memory)"
+    )
+    env = os.environ | {"PYTHONPATH": str(SOURCE)}
+    kept, peak = map(int, subprocess.check_output([python, "-c", script], cwd=models / "columns", env=env).split())
+    assert 20 * 2**20 < kept < 300 * 2**20 and peak > 500 * 2**20
 
 
 def test_the_limit_of_a_request_follows_the_memory_that_the_model_leaves():

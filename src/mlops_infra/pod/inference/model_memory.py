@@ -9,14 +9,18 @@ from dataclasses import dataclass
 from mlops_infra.pod.inference.model_calls import Answer, Request
 
 _MIB = 2**20
-_USUAL_SPARE = 384 * _MIB
-"""What requests may take in a replica without --memory."""
+_USUAL_REQUEST = 384 * _MIB
+"""A replica without --memory has no limit. This admits 16 images of 3 x 224 x 224 numbers as JSON."""
+_USUAL_BODIES = 128 * _MIB
 _LEAST_SPARE = 48 * _MIB
 _MOST_WAITING = 256 * _MIB
 PER_BYTE = 4
 """A body is held as bytes, as text, and as what is parsed from that."""
-_PER_VALUE = 64
-"""Each value becomes an object of Python, and an element of an array or two."""
+_PER_OBJECT = 72
+"""A value of JSON, or a text of Parquet, becomes an object of Python, and an element of an array or two."""
+_PER_CSV_VALUE = 32
+_PER_PARQUET_NUMBER = 16
+"""It is an element of Arrow's array, and of that of pandas."""
 
 
 @dataclass(frozen=True)
@@ -28,9 +32,9 @@ class MemoryLimits:
 
     @classmethod
     def of_replica(cls, memory: int, loaded: int, workers: int) -> MemoryLimits:
-        """`memory` is the replica's limit or 0, and `loaded` is what each worker needs for the model."""
+        """`memory` is the replica's limit or 0, and `loaded` is what each worker keeps for the model."""
         if not memory:
-            return cls(_USUAL_SPARE * 2 // 3, _USUAL_SPARE // 3)
+            return cls(_USUAL_REQUEST, _USUAL_BODIES)
         spare = max(memory - loaded * workers, _LEAST_SPARE)
         return cls(spare * 2 // 3 // workers, min(spare // 3, _MOST_WAITING))
 
@@ -46,22 +50,25 @@ def memory_for(request: Request) -> int:
     """Returns an estimate of the bytes that a request needs, without parsing it."""
     body = request.body
     if "parquet" in request.content_type and not request.is_v2:
-        size, values = _size_of_parquet(body)
-    elif "csv" in request.content_type and not request.is_v2:
-        size, values = len(body), body.count(b",") + body.count(b"\n")
-    else:
-        size, values = len(body), sum(map(body.count, b",:[{"))
-    return size * PER_BYTE + values * _PER_VALUE
+        return _memory_for_parquet(body)
+    if "csv" in request.content_type and not request.is_v2:
+        return len(body) * PER_BYTE + (body.count(b",") + body.count(b"\n")) * _PER_CSV_VALUE
+    return len(body) * PER_BYTE + sum(map(body.count, b",:[{")) * _PER_OBJECT
 
 
-def _size_of_parquet(body: bytes) -> tuple[int, int]:
-    """Returns the uncompressed bytes and the values that its footer states."""
+def _memory_for_parquet(body: bytes) -> int:
+    """Returns an estimate from the types, the sizes and the numbers of values that its footer states."""
     # What is wrong with a file, or that the model has no pyarrow, is for MLflow to say.
     with suppress(Exception):
         from pyarrow import BufferReader, parquet
 
         footer = parquet.read_metadata(BufferReader(body))
-        groups = [footer.row_group(number) for number in range(footer.num_row_groups)]
-        values = sum(group.column(number).num_values for group in groups for number in range(group.num_columns))
-        return max(len(body), sum(group.total_byte_size for group in groups)), values
-    return len(body), 0
+        needed = len(body)
+        for group in map(footer.row_group, range(footer.num_row_groups)):
+            for column in map(group.column, range(group.num_columns)):
+                if column.physical_type.endswith("BYTE_ARRAY"):
+                    needed += column.total_uncompressed_size * PER_BYTE + column.num_values * _PER_OBJECT
+                else:
+                    needed += column.total_uncompressed_size + column.num_values * _PER_PARQUET_NUMBER
+        return needed
+    return len(body) * PER_BYTE

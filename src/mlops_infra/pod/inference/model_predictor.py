@@ -9,6 +9,7 @@ import json
 import logging
 import math
 import os
+import re
 import resource
 import sys
 import time
@@ -46,7 +47,10 @@ class Loaded:
     description: Json
     mlflow_version: str
     seconds: float
-    memory: int
+    peak_memory: int
+    """The most bytes that the worker has had while it loaded, with mapped libraries."""
+    kept_memory: int
+    """The bytes that it still has afterwards, without what the kernel can read again from files."""
 
 
 class Predictor:
@@ -191,8 +195,12 @@ def load(served: ServedModel) -> Loaded:
             raise StartError(f"the model fails on its input example: {json.loads(answer.body)['error']}")
     if served.gpus:
         _check_gpu()
-    memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
-    return Loaded(predictor.v2.description(), mlflow.__version__, seconds, memory)
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+    return Loaded(predictor.v2.description(), mlflow.__version__, seconds, peak, _anonymous_memory())
+
+
+def _anonymous_memory() -> int:
+    return int(re.findall(rb"RssAnon:\s+(\d+)", Path("/proc/self/status").read_bytes())[0]) * 1024
 
 
 def _check_gpu() -> None:
