@@ -168,8 +168,15 @@ class StandInKubernetes(dict):
                 *parents, last = (part.replace("~1", "/") for part in step["path"].split("/")[1:])
                 target = self[name]
                 for parent in parents:
-                    target = target[parent]
-                target[last] = step["value"]
+                    target = target[int(parent)] if isinstance(target, list) else target.get(parent)
+                    if target is None:
+                        raise RequestError("", 422, "the path is missing")
+                if step["op"] == "remove":
+                    del target[last]
+                elif step["op"] != "test":
+                    target[last] = step["value"]
+                elif target.get(last) != step["value"]:
+                    raise RequestError("", 422, "the test has failed")
         elif method == "PATCH":
             merge(self[name], body)
             _encode_strings(self[name])

@@ -214,6 +214,58 @@ def test_the_next_pod_starts_again_if_the_packages_were_not_stored(platform, cli
     assert PACKAGES in platform.mlflow and "ownerReferences" not in platform.kubernetes[DEPLOYMENT]["metadata"]
 
 
+OTHER_JOB = {"apiVersion": "batch/v1", "kind": "Job", "name": "other", "uid": "jobs/other"}
+
+
+@pytest.mark.parametrize("owner", ["live", "unreadable", "ended", "gone", "replaced"])
+def test_a_deployment_of_another_release_is_deleted_only_after_its_end(platform, client, owner):
+    first, second = released(platform, client), serve(client)
+    platform.kubernetes[DEPLOYMENT]["metadata"]["ownerReferences"] = [OTHER_JOB]
+    ends = [{"type": "Failed", "status": "True", "reason": "DeadlineExceeded"}] if owner == "ended" else []
+    if owner != "gone":
+        platform.kubernetes("POST", "jobs", manifest("Job", "other", status={"conditions": ends}))
+    if owner == "replaced":
+        platform.kubernetes["jobs/other"]["metadata"]["uid"] = "another"
+
+    def refuse(_, what):
+        if (owner, what) == ("unreadable", "jobs/other"):
+            raise RequestError("", 403, "forbidden")
+
+    platform.kubernetes.before = refuse
+    platform.run_pod(second)
+    stays = owner in ("live", "unreadable")
+    assert (f"DELETE {DEPLOYMENT}" not in platform.kubernetes.requests) == stays
+    assert client.endpoint("shop").version == (first if stays else second).id
+    if owner == "live":
+        assert "Another release of this endpoint is in progress" in client.wait(second).reason
+
+
+def test_a_release_does_not_take_the_owner_from_the_deployment_of_another(platform, client, during_upload):
+    def replace_deployment():
+        deployment = platform.kubernetes[DEPLOYMENT]
+        deployment["metadata"]["ownerReferences"] = [OTHER_JOB]
+        deployment["spec"]["template"]["metadata"]["labels"]["mlops/version"] = "other"
+
+    during_upload.append(replace_deployment)
+    assert "Another release has created" in released(platform, client).reason
+    assert platform.kubernetes[DEPLOYMENT]["metadata"]["ownerReferences"] == [OTHER_JOB]
+
+
+def test_the_canary_of_a_lost_pod_is_not_judged(platform, client, during_upload):
+    during_upload += [lambda: None] * 2
+    released(platform, client)
+    run = serve(client)
+    left = deepcopy(platform.kubernetes[DEPLOYMENT])
+    left["metadata"]["name"] = f"canary-{run.id}"
+    template = left["spec"]["template"]
+    template["metadata"]["labels"] |= {"app.kubernetes.io/name": f"canary-{run.id}", "mlops/version": run.id}
+    template["spec"]["containers"][0]["env"].append({"name": "CRASH", "value": "1"})
+    platform.kubernetes("POST", "deployments", left)
+    platform.kubernetes[f"jobs/{run.job}"]["status"]["failed"] = 1
+    assert platform.run_pod(run) == 0
+    assert client.endpoint("shop").version == run.id
+
+
 def test_two_releases_of_one_endpoint_exclude_each_other(client):
     serve(client)
     with pytest.raises(InfraError, match="ada is releasing shop"):

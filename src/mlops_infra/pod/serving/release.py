@@ -18,7 +18,7 @@ from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError, ignoring
 from mlops_infra.pod.contract.endpoints import LONGEST_WAIT, PREVIOUS, is_rolled_out, why_unscheduled
-from mlops_infra.pod.contract.jobs import conditions
+from mlops_infra.pod.contract.jobs import conditions, exit_code_of
 from mlops_infra.pod.contract.names import BATCH_HINT
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.install.installation import Installed
@@ -51,6 +51,7 @@ _GRACE_WHEN_REJECTED = 60
 _SAY_EVERY = 45
 _UNTESTED = "Call it afterwards; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
 _CORRECT_IT = "Correct it, and run `mlops serve` again."
+_WAIT_FOR_IT = "Wait until `mlops ps` shows that it has ended, and run `mlops serve` again."
 
 
 class Release:
@@ -108,12 +109,25 @@ class Release:
         self.log.say("all replicas serve this version")
 
     def _running(self) -> Json | None:
-        """Returns the endpoint's Deployment. It deletes one that a lost pod has left with unstored packages."""
+        """Returns the endpoint's Deployment. It deletes one that a lost pod has left with unstored packages.
+
+        Raises RunError if another release is still storing them.
+        """
         deployment: Json | None = self.job.api("GET", self.path)
-        if deployment and any(owner["kind"] == "Job" for owner in deployment["metadata"].get("ownerReferences", ())):
-            self.job.api("DELETE", self.path)
-            return None
-        return deployment
+        owner = _owning_job(deployment) if deployment else None
+        if owner is None:
+            return deployment
+        if self._is_another_live_job(owner):
+            self._forget(self.template)
+            raise RunError(f"Another release of this endpoint is in progress: {owner['name']}.", _WAIT_FOR_IT)
+        self.job.api("DELETE", self.path)
+        return None
+
+    def _is_another_live_job(self, owner: Json) -> bool:
+        if owner["uid"] == self._own_job()[0]["uid"]:
+            return False
+        job = self.job.api("GET", f"jobs/{owner['name']}")
+        return job is not None and job["metadata"]["uid"] == owner["uid"] and exit_code_of(job) is None
 
     def _is_worth_releasing(self, running: Json) -> bool:
         """Returns False if this content is served already. Raises RunError if a rollback has withdrawn it."""
@@ -209,8 +223,21 @@ class Release:
             self._prefer_this_node(self.template)
         self._create({"deployments": self.serving["deployments"]}, ownerReferences=self._own_job())
         self._store_packages()
-        self.job.api("PATCH", self.path, {"metadata": {"ownerReferences": None}})
+        self._disown_deployment()
         self.replicas.replace_unfetched()
+
+    def _disown_deployment(self) -> None:
+        """Lets the Deployment outlive this Job. Raises RunError if it is that of another release."""
+        steps = [
+            {"op": "test", "path": "/metadata/ownerReferences/0/uid", "value": self._own_job()[0]["uid"]},
+            {"op": "remove", "path": "/metadata/ownerReferences"},
+        ]
+        # The test also fails if the request is repeated because its answer was lost, so the outcome decides.
+        with ignoring(422):
+            self.job.api("PATCH", self.path, steps)
+        deployment = self.job.api("GET", self.path)
+        if deployment and (_owning_job(deployment) or not self._has_this_version(deployment)):
+            raise RunError("Another release has created this endpoint meanwhile.", _WAIT_FOR_IT)
 
     def _prefer_this_node(self, template: Json) -> None:
         if self._unstored:
@@ -327,6 +354,8 @@ class Release:
         canary, is_rejected = Replicas(self.job.api, name, self.job.id), False
         owner = self._own_job()
         try:
+            if self.job.has_predecessors:
+                self._remove_earlier_canary(canary)
             self.log.say("starting the canary")
             self._prefer_this_node(self.canary["deployments"]["spec"]["template"])
             self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
@@ -342,12 +371,24 @@ class Release:
             is_rejected = True
             raise
         finally:
-            if self.job.api("DELETE", f"ingresses/{name}"):
-                time.sleep(INGRESS_DELAY)
+            self._stop_requests_to(canary)
             if is_rejected:
                 canary.end_new_ones(_GRACE_WHEN_REJECTED)
             for kind in ("services", "deployments"):
                 self.job.api("DELETE", f"{kind}/{name}")
+
+    def _remove_earlier_canary(self, canary: Replicas) -> None:
+        """A lost pod may have left one, which asks for archives with other digests than this pod's."""
+        self._stop_requests_to(canary)
+        self.job.api("DELETE", f"deployments/{canary.name}")
+        # Its pods have the labels of the next one's, and would be judged with them.
+        for _ in self.job.every(1):
+            if not canary.new():
+                return
+
+    def _stop_requests_to(self, canary: Replicas) -> None:
+        if self.job.api("DELETE", f"ingresses/{canary.name}"):
+            time.sleep(INGRESS_DELAY)
 
     def _judge(self, new: Replicas, old: Replicas | None, history: Counts) -> None:
         """Raises RunError if the new replicas do worse than the old ones, or than their history if they are gone."""
@@ -421,6 +462,11 @@ class Release:
         if f"{environment} {IS_DAMAGED}" in why:
             self.tracking.delete(environment)  # Otherwise the next release would use it too.
         raise RunError(f"The new version is rejected: {why}.", remedy)
+
+
+def _owning_job(deployment: Json) -> Json | None:
+    owners: list[Json] = deployment["metadata"].get("ownerReferences", [])
+    return next((owner for owner in owners if owner["kind"] == "Job"), None)
 
 
 def _displaced_in(deployment: Json) -> Json | None:
