@@ -15,7 +15,8 @@ from mlops_infra.pod.node_cache.prepared import PREPARED, RESOLUTION_SECONDS, SP
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.watchdogs.reserve import ReserveWatch
 
-NEEDS = Needs(packages=["numpy>=2; python_version > '3.9'"], indexes=["--extra-index-url https://index.test/simple"])
+NEEDS = Needs(packages=["numpy>=2; python_version > '3.9'"])
+OWN_INDEX = "--extra-index-url https://own.test/simple"
 PROJECT = '[project]\nname = "a"\ndependencies = ["numpy"]\n'
 
 
@@ -115,8 +116,10 @@ def resolve(monkeypatch, tmp_path):
     monkeypatch.setenv("UV_TOOL_BIN_DIR", "/usr/local/bin")  # The image of uv sets it.
     versions = iter(range(100))
 
-    def resolve(needs, more=""):
-        return resolve_or_reuse(needs, tmp_path / "code", tmp_path / PREPARED, lambda: f"a=={next(versions)}\n{more}")
+    def resolve(needs, more="", own=()):
+        return resolve_or_reuse(
+            needs, tmp_path / "code", tmp_path / PREPARED, lambda: f"a=={next(versions)}\n{more}", own
+        )
 
     return resolve
 
@@ -171,6 +174,27 @@ def test_other_requirements_days_logins_and_projects_have_their_own_resolutions(
 )
 def test_what_depends_on_more_than_an_index_is_always_resolved(resolve, write, needs, files):
     write(files, "code")
+    assert resolve(needs) != resolve(needs)
+
+
+@pytest.mark.parametrize(
+    "place", ["option", "file", "UV_DEFAULT_INDEX", "UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL"]
+)
+@pytest.mark.parametrize(
+    ("line", "is_reused"),
+    [("ourlib", False), ("ourlib>=1", False), ("ourlib==1.*", False), ("ourlib[a]==1.0; os_name == 'posix'", True)],
+)
+def test_with_an_own_index_only_pinned_versions_are_reused(resolve, write, monkeypatch, place, line, is_reused):
+    write({"requirements.txt": f"{OWN_INDEX if place == 'file' else ''}\n{line}\n"}, "code")
+    needs = Needs(source="requirements.txt", packages=["b==2"], indexes=[OWN_INDEX] if place == "option" else [])
+    if place.startswith("UV_"):
+        monkeypatch.setenv(place, "https://own.test/simple")
+    assert (resolve(needs, own={place}) == resolve(needs, own={place})) == is_reused
+
+
+def test_a_project_with_an_own_index_is_always_resolved(resolve, write):
+    write({"pyproject.toml": PROJECT}, "code")
+    needs = Needs(source="pyproject.toml", indexes=[OWN_INDEX])
     assert resolve(needs) != resolve(needs)
 
 

@@ -123,7 +123,8 @@ class Installation:
         # Only the pod of a program has the volume of the runs.
         if not self.order.recipe.has_program:
             return resolve()
-        return resolve_or_reuse(self.needs, CODE, Path(RUNS_FOLDER, PREPARED), resolve)
+        own_variables = {*self.order.recipe.env, *self.order.recipe.secrets}
+        return resolve_or_reuse(self.needs, CODE, Path(RUNS_FOLDER, PREPARED), resolve, own_variables)
 
     def _clone(self, original: Path) -> Spare | None:
         """Gives the pod its own environment. Returns the spare that it can make for the next run."""

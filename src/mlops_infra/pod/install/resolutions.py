@@ -9,7 +9,7 @@ import re
 import shutil
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -21,6 +21,8 @@ from mlops_infra.pod.node_cache.prepared import RESOLUTION_SECONDS
 _INDEX = r"(-i|--(extra-)?index-url)[ =]+https?://[^\s$]+"
 _FROM_AN_INDEX = re.compile(rf"{_INDEX}|(?!.*\.(whl|zip|tar|tgz)\b)\w[^@/:$\\]*|")
 """A line that names no file, address of a package, or variable."""
+_PINNED = re.compile(r"[\w.-]+ *(\[[^]]*\])? *===? *[\w.!+-]+ *(;.*)?")
+_MORE_INDEXES = ("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL")
 _HARMLESS_VARIABLE = re.compile(
     r"UV_(CACHE_DIR|PYTHON_DOWNLOADS|TOOL_BIN_DIR|HTTP_\w+|INDEX_STRATEGY|INDEX_\w+_(USERNAME|PASSWORD))=.*"
     r"|UV_(DEFAULT_INDEX|INDEX|(EXTRA_)?INDEX_URL)=([\w-]+=)?https?://\S+( ([\w-]+=)?https?://\S+)*"
@@ -29,9 +31,14 @@ _LEADS_ELSEWHERE = re.compile(r"\bdynamic\b|\btool\.uv\b|^\[tool\]", re.MULTILIN
 """What may make uv read more than a pyproject.toml."""
 
 
-def resolve_or_reuse(needs: Needs, code: Path, prepared: Path, resolve: Callable[[], str]) -> str:
-    """Returns what `resolve` does, or what it has lately returned for the same input. `prepared` keeps that."""
-    key = _key_of(needs, code)
+def resolve_or_reuse(
+    needs: Needs, code: Path, prepared: Path, resolve: Callable[[], str], own_variables: Container[str]
+) -> str:
+    """Returns what `resolve` does, or what it has lately returned for the same input. `prepared` keeps that.
+
+    `own_variables` are the names of those that the user has set, and not the site.
+    """
+    key = _key_of(needs, code, own_variables)
     if not key:
         return resolve()
     file = prepared / f"resolution-{key}"
@@ -47,12 +54,15 @@ def resolve_or_reuse(needs: Needs, code: Path, prepared: Path, resolve: Callable
     return locked
 
 
-def _key_of(needs: Needs, code: Path) -> str:
-    """Returns a digest of all that uv reads, or nothing if that is not known."""
+def _key_of(needs: Needs, code: Path, own_variables: Container[str]) -> str:
+    """Returns a digest of all that uv reads, or nothing if that is not known or the result must be fresh."""
     if needs.conda or not (needs.source or needs.packages):
         return ""
     lines = _lines_of_source(needs, code)
     if lines is None or not all(map(_FROM_AN_INDEX.fullmatch, (*needs.indexes, *needs.packages, *lines))):
+        return ""
+    # Who publishes to an index of their own expects that version in the next run.
+    if _names_own_index(needs, lines, own_variables) and not _is_all_pinned(needs, lines):
         return ""
     variables = sorted(f"{name}={value}" for name, value in os.environ.items() if name.startswith("UV_"))
     if not all(map(_HARMLESS_VARIABLE.fullmatch, variables)):
@@ -65,6 +75,18 @@ def _key_of(needs: Needs, code: Path) -> str:
     size_of_uv = Path(uv).stat().st_size if uv else 0
     read = [asdict(needs), lines, variables, settings, sys.version, size_of_uv]
     return hashlib.sha256(json.dumps(read).encode()).hexdigest()
+
+
+def _names_own_index(needs: Needs, lines: list[str], own_variables: Container[str]) -> bool:
+    if "UV_DEFAULT_INDEX" in own_variables or any(map(os.environ.get, _MORE_INDEXES)):
+        return True
+    return any(re.match(_INDEX, line) for line in (*needs.indexes, *needs.packages, *lines))
+
+
+def _is_all_pinned(needs: Needs, lines: list[str]) -> bool:
+    """Whether each requirement names one version. Those of a pyproject.toml are not read, and count as open."""
+    requirements = [line for line in (*needs.packages, *lines) if line and not re.match(_INDEX, line)]
+    return needs.source != "pyproject.toml" and all(map(_PINNED.fullmatch, requirements))
 
 
 def _lines_of_source(needs: Needs, code: Path) -> list[str] | None:
