@@ -170,15 +170,6 @@ def test_going_back_to_a_pulled_version_conflicts_with_a_change_there(notebook):
     assert texts(notebook.top)["train.py"] == "2"
 
 
-def test_pull_can_tell_the_version_that_a_merge_has_replaced(notebook):
-    write(notebook.top, {"train.py": "there"})
-    replaced = pull._mark("train.py", notebook.top / "train.py")
-    notebook.pull("train.py")
-    write(notebook.project, {"train.py": "merged"})
-    notebook.send()
-    assert replaced in Record.load(ID, notebook.project).history["train.py"]
-
-
 def test_a_second_copy_undoes_nothing(notebook, tmp_path):
     second = shutil.copytree(notebook.project, tmp_path / "second")
     write(notebook.project, {"train.py": "first"})

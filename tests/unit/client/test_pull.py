@@ -12,8 +12,6 @@ from stand_in_store import ARTIFACTS, AWAY, Pod, StandInApi, contents, keep
 
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.tree import read_tree
-from mlops_infra.client.runs.exec_receiver import mark_of
-from mlops_infra.client.runs.exec_sync import Record, Version
 from mlops_infra.client.runs.pull import pull
 from mlops_infra.client.runs.save_status import Kept
 from mlops_infra.errors import InfraError
@@ -79,29 +77,6 @@ def test_local_work_goes_only_with_overwrite(fetch, write, kind, path):
     assert files() == before
     fetch(kind=kind, overwrite=True)
     assert files()[path] == "new"
-
-
-def record_exec(*texts):
-    """Notes that `mlops exec` has sent these versions of the file `a`, one after the other."""
-    marks = [mark_of("a", [text.encode()]) for text in ("sent", *texts)]
-    Record({"a": Version(marks[-1])}, history={"a": marks}).save("a1", Path.cwd())
-
-
-@pytest.mark.parametrize("text", ["own", "of another size"])
-def test_a_notebook_replaces_what_exec_has_sent(fetch, write, text):
-    write({"a": text})
-    record_exec(text)
-    fetch("a")
-    assert files()["a"] == "new"
-
-
-@pytest.mark.parametrize("sent", [["new", "edited"], ["earlier"]], ids=["older snapshot", "edited since"])
-def test_an_edit_stays_unless_the_snapshot_has_come_after_it(fetch, write, sent):
-    write({"a": "edited"})
-    record_exec(*sent)
-    with pytest.raises(InfraError, match="different content"):
-        fetch("a")
-    assert files()["a"] == "edited"
 
 
 @pytest.mark.parametrize("name", ["sub", "sub/b/c", "out/c", ".GIT/config", "hooks/c"])

@@ -57,7 +57,7 @@ class Record:
     left_out: list[str] = field(default_factory=list)
     """The files that a notice has named as left out."""
     history: dict[str, list[str]] = field(default_factory=dict)
-    """All marks that a changed file has had in `common`, was about to get, or was about to lose in the notebook."""
+    """All marks that a file has had in `common`, or was about to get, if it has changed."""
     pod_started: int = 0
     """The pod that is known to have got `common`. It is 0 during a transfer."""
 
@@ -198,8 +198,6 @@ def _send(
         )
     for name, version in changes.items():
         marks = [*record.history.get(name, ()), record.common.get(name, _NOTHING).mark, version.mark]
-        if name in plan.writes:
-            marks.append(there[name])
         record.history[name] = list(dict.fromkeys(marks))
     record.pod_started = 0
     record.save(id_, tree.root)

@@ -7,14 +7,12 @@ import os
 import posixpath
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
 from pathlib import Path
 
 from mlops_infra.client.base.login import home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.tree import root_of
 from mlops_infra.client.project.windows_files import is_mended_copy
-from mlops_infra.client.runs.exec_sync import Record
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import JOURNALS, chosen_entries
@@ -147,9 +145,8 @@ class _Transfer:
         new = {name: _mark(name, self.staged / name) for name in names if name not in self.unchanged}
         journals = _stale_journals(self.entries, self.staged, self.folder)
         own = [name for name in journals if not name.endswith("-shm") and (self.folder / name).stat().st_size]
-        unsure = [name for name in new if not self._is_newer_than_exec(name, new[name])]
         try:
-            self._refuse_changed_files([*unsure, *own], set(new.values()))
+            self._refuse_changed_files([*new, *own], set(new.values()))
         except InfraError:
             if sum(entry.size for entry in self._wanted().values()) < SMALL:
                 remove(self.staged)  # A larger download stays for --overwrite.
@@ -213,24 +210,7 @@ class _Transfer:
                 different.append(name)
             elif _source_mark(_mark(name, path.resolve()), entry) in marks:
                 self.unchanged.add(name)
-        # For a file that `mlops exec` has sent, only the download shows which side is newer.
-        self._refuse_changed_files([name for name in different if not self._is_as_at_exec(name)], ())
-
-    @cached_property
-    def _exec_record(self) -> Record:
-        return Record.load(self.kept.run.id, self.folder.resolve()) or Record(common={})
-
-    def _is_as_at_exec(self, name: str) -> bool:
-        """Whether the local file is what `mlops exec` last had in common with the notebook."""
-        common = self._exec_record.common.get(name)
-        if common is None:
-            return False
-        path = _place(self.folder / name, self.entries[name].kind)
-        return os.path.lexists(path) and _mark(name, path) == common.mark
-
-    def _is_newer_than_exec(self, name: str, new_mark: str) -> bool:
-        """Whether only the notebook has changed the file since `mlops exec`. An older snapshot would undo an edit."""
-        return new_mark not in self._exec_record.history.get(name, ()) and self._is_as_at_exec(name)
+        self._refuse_changed_files(different, ())
 
     def _refuse_changed_files(self, names: list[str], new_marks: Collection[str]) -> None:
         """Raises InfraError for a file that is neither the new one, nor a pulled one, nor what a notebook has got."""
