@@ -18,7 +18,10 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # The benchmarks build their labs with the helpers of the tests.
 sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "tests/lab")]
 
-__all__ = ["Run", "at_rest", "interleaved", "machine", "median", "processors", "run", "table"]
+__all__ = ["RELEASE", "Run", "at_rest", "interleaved", "machine", "median", "processors", "run", "table"]
+
+RELEASE = "2ac697d4"
+"""The latest release, which is measured beside today's code."""
 
 
 @dataclass(frozen=True, slots=True)

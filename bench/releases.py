@@ -1,6 +1,8 @@
-"""A new PyTorch model with unchanged packages: the time until its first ready replica, beside the bare model server.
+"""The first release of a PyTorch model, and one with unchanged packages, beside 0.5.0 and the bare model server.
 
 python bench/releases.py        exit 1: a bound is missed
+
+Each release builds its own platform of `init --ml` for one server. A training has left the wheels on the node.
 """
 
 from __future__ import annotations
@@ -11,13 +13,15 @@ import shlex
 import sys
 import tempfile
 import time
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
-from common import at_rest
-from ml_platforms import ONE_NODE
+from common import RELEASE, at_rest
 from ml_site import ml_platform
+from platform_lab import PlatformLab
 from results import publish
+from workbench import earlier_platform, init_one_server, mirror
 from workbench_site import Member
 from writers import API, CURL
 
@@ -33,6 +37,12 @@ TRAIN = f"""
         )
 """
 MODEL_MIB = 4
+FIRST_AIM = 60
+MOST_LATER = 15
+FIRST_ENDED = "the first version: the release has ended, s"
+NEXT_READY = "a new model with the same packages: a ready replica, s"
+NEXT_STORED = "a new model with the same packages: stored, MiB"
+BARE_READY = "the bare model server, s"
 BARE = """
 import socket, subprocess, sys, time
 began = time.time()
@@ -45,22 +55,32 @@ server.terminate()
 """
 
 
-def release(ada: Member, number: int) -> tuple[float, int]:
-    """Returns the seconds from the command's start until a replica is ready, and the bytes of all versions then."""
+@dataclass(frozen=True)
+class Released:
+    """The seconds from the command's start to a ready replica and to its end, and the MiB of all versions then."""
+
+    ready: float
+    ended: float
+    stored: float
+
+
+def release(ada: Member, number: int) -> Released:
     at_rest(20)
     began = time.time()
     run = ada.json("serve", f"models:/timed/{number}", "--detach", "--canary=20s", "--replicas=1", "--max-replicas=1")
-    ready = []
-    while not ready:
-        time.sleep(10)
-        pods = json.loads(ada.lab.kubectl(f"-n apps get pods -l mlops/version={run['id']} -o json"))["items"]
-        conditions = [condition for pod in pods for condition in pod["status"].get("conditions", ())]
-        ready = [one["lastTransitionTime"] for one in conditions if (one["type"], one["status"]) == ("Ready", "True")]
-        if time.time() - began > 1800:
-            sys.exit(ada("logs", run["id"]).stdout)
-    ada("logs", "--follow", run["id"])
+    with ada.start("mlops", "logs", "--follow", run["id"], stdout=None, stderr=None) as follower:
+        ready = []
+        while not ready and follower.poll() is None:
+            time.sleep(3)
+            pods = json.loads(ada.lab.kubectl(f"-n apps get pods -l mlops/version={run['id']} -o json"))["items"]
+            conditions = [condition for pod in pods for condition in pod["status"].get("conditions", ())]
+            ready = [one for one in conditions if (one["type"], one["status"]) == ("Ready", "True")]
+    ended = time.time() - began
+    assert ada.listed(run["id"])["state"] == "finished"
+    first_ready = datetime.fromisoformat(min(one["lastTransitionTime"] for one in ready)).timestamp()
     listed = json.loads(ada.shell(f'{CURL} "{API}/mlflow-artifacts/artifacts?path={run["experiment_id"]}/versions"'))
-    return datetime.fromisoformat(min(ready)).timestamp() - began, sum(int(one["file_size"]) for one in listed["files"])
+    stored = sum(int(one["file_size"]) for one in listed["files"])
+    return Released(first_ready - began, ended, stored / 2**20)
 
 
 def bare_seconds(ada: Member) -> float:
@@ -73,33 +93,45 @@ def bare_seconds(ada: Member) -> float:
     return float(re.findall(r"seconds ([\d.]+)", said)[0])
 
 
+def measure(lab: PlatformLab) -> dict[str, float]:
+    """Returns the figures by their titles."""
+    ada = Member.logged_in(lab, "bench")
+    ada.write("requirements.txt", "\n".join(PACKAGES))
+    ada.write("train.py", TRAIN)
+    mirror(ada)
+    ada("run", "python", "train.py", timeout=1800)
+    first = release(ada, 1)
+    second = release(ada, 2)
+    figures = {
+        "the first version: a ready replica, s": first.ready,
+        FIRST_ENDED: first.ended,
+        "the first version: stored, MiB": first.stored,
+        NEXT_READY: second.ready,
+        NEXT_STORED: second.stored - first.stored,
+        BARE_READY: bare_seconds(ada),
+    }
+    print(figures, flush=True)
+    return figures
+
+
 def main() -> int:
-    with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **ONE_NODE) as lab:
-        ada = Member.logged_in(lab, "bench")
-        ada.write("requirements.txt", "\n".join(PACKAGES))
-        ada.write("train.py", TRAIN)
-        ada.mirror()
-        ada("run", "python", "train.py", timeout=1800)
-        try:
-            first, before = release(ada, 1)
-            second, after = release(ada, 2)
-            bare = bare_seconds(ada)
-        finally:
-            ada("stop", "timed", "--yes", rc=None)
-    added = (after - before) / 2**20
+    with tempfile.TemporaryDirectory() as folder, earlier_platform(Path(folder)) as lab:
+        before = measure(lab)
+    with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), write=init_one_server) as lab:
+        today = measure(lab)
+    later = today[NEXT_READY] - today[BARE_READY]
     lines = [
-        f"One node, PyPI's torch with CUDA's libraries, and a model of {MODEL_MIB} MiB; once.",
+        f"One server, PyPI's torch with CUDA's libraries, and a model of {MODEL_MIB} MiB; once.",
         "",
-        "| start | first ready replica, s | stored, MiB |",
-        "|---|---|---|",
-        f"| the first version | {first:.0f} | {before / 2**20:.0f} |",
-        f"| a new model with the same packages | {second:.0f} | {added:.1f} |",
-        f"| the bare model server | {bare:.0f} | |",
+        f"| what | {RELEASE} | today | ratio |",
+        "|---|---|---|---|",
+        *(f"| {name} | {old:.1f} | {today[name]:.1f} | {today[name] / old:.2f} |" for name, old in before.items()),
         "",
-        f"The new model is ready {second - bare:.0f} s later than the bare server (bound 15).",
+        f"The aim for the first release is {FIRST_AIM} s. "
+        f"The new model is ready {later:.0f} s later than the bare server (bound {MOST_LATER}).",
     ]
     publish("releases", "A new version of an endpoint", lines)
-    return int(second - bare > 15 or added > MODEL_MIB + 1)
+    return int(today[FIRST_ENDED] > FIRST_AIM or later > MOST_LATER or today[NEXT_STORED] > MODEL_MIB + 1)
 
 
 if __name__ == "__main__":

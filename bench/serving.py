@@ -1,4 +1,4 @@
-"""Our model server with its gateway, beside `mlflow models serve`, MLServer, BentoML and LitServe.
+"""Our model server with its gateway, beside that of 0.5.0, `mlflow models serve`, MLServer, BentoML and LitServe.
 
 python bench/serving.py [MODEL…]        exit 1: a bound is missed. It needs wrk, two cores and 8 GiB of disk.
 """
@@ -17,7 +17,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-import common  # noqa: F401 - it puts the tests' helpers on the path
+from common import RELEASE
+from earlier_release import extract
 from results import publish
 
 from local_replica import environment, free_port, local_gateway, model_server, process, until
@@ -34,6 +35,15 @@ WINE = [14.2, 1.7, 2.4, 15.6, 127, 2.8, 3.1, 0.3, 2.3, 5.6, 1, 3.9, 1065]
 BODY = {"inputs": [WINE]}
 Target = tuple[str, dict[str, object]]
 """A URL, and the request for it."""
+EARLIER = """
+import pathlib, serving, sys
+with serving.ours(pathlib.Path(sys.argv[1]), 1) as (url, _):
+    print(url, flush=True)
+    sys.stdin.read()
+"""
+"""Starts the server and the gateway of the latest release, with that release's own benchmark."""
+MOST_ADDED = 0.5
+"""Our aim for the time that a request takes beyond the model's, as a share of the best rival's."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +53,10 @@ class Load:
     rate: float
     p99: float
     failed: int
+
+    def added_to(self, milliseconds: float) -> float:
+        """How much longer than that a request of one caller takes."""
+        return 1000 / self.rate - milliseconds
 
     def __str__(self) -> str:
         return f"{self.rate:,.0f} ({self.p99:,.1f})" + (f", {self.failed} failed" if self.failed else "")
@@ -59,6 +73,24 @@ def ours(model: Path, batch: int) -> Iterator[Target]:
         local_gateway(port, "model", prefix=ONE_CORE) as gateway,
     ):
         yield f"http://127.0.0.1:{gateway.port}/invocations", BODY
+
+
+@contextmanager
+def earlier(model: Path) -> Iterator[Target]:
+    source = model.with_name(RELEASE)
+    extract(RELEASE, source, "bench", "tests")
+    env = os.environ | {"PYTHONPATH": f"{source / 'src'}:{source / 'bench'}"}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", EARLIER, model], env=env, cwd=source, text=True, **pipes) as child:
+        yield next(line.strip() for line in child.stdout if line.startswith("http")), BODY
+        child.communicate()
+
+
+def own_milliseconds(model: Path) -> float:
+    """The time of one prediction without any server."""
+    env = os.environ | ONE_THREAD | {"MODEL": str(model), "BATCH": "1", "PORT": "0"}
+    command = [*ONE_CORE, python_of("ours"), RIVALS / "without_server.py", json.dumps(WINE)]
+    return float(subprocess.check_output(command, env=env, text=True))
 
 
 @contextmanager
@@ -119,18 +151,23 @@ def measure(server: Callable[[], AbstractContextManager[Target]]) -> tuple[Load,
 
 def compare(model: Path) -> tuple[list[str], bool]:
     servers = {"ours": partial(ours, model, 1), f"ours, --batch {CALLERS}": partial(ours, model, CALLERS)}
+    servers[f"ours at {RELEASE}"] = partial(earlier, model)
     servers["mlflow models serve"] = partial(rival, "MLflow", model, 1)
     for name in PACKAGES:
         servers |= {name: partial(rival, name, model, 1), f"{name}, batching": partial(rival, name, model, CALLERS)}
     loads = {name: measure(server) for name, server in servers.items()}
-    plain, batching, *others = loads.values()
+    plain, batching, before, *others = loads.values()
     alone, best = plain[0].rate / max(one.rate for one, _ in others), max((many for _, many in others), key=_rate)
     gain, lowest = batching[1].rate / best.rate, min(many.p99 for _, many in others)
-    lines = [f"| {model.name} | 1 caller | {CALLERS} callers |", "|---|---|---|"]
-    lines += (f"| {name} | {one} | {many} |" for name, (one, many) in loads.items())
+    own = own_milliseconds(model)
+    share = plain[0].added_to(own) / min(one.added_to(own) for one, _ in others)
+    lines = [f"| {model.name} | 1 caller | added to {own:.2f} ms | {CALLERS} callers |", "|---|---|---|---|"]
+    lines += (f"| {name} | {one} | {one.added_to(own):.2f} | {many} |" for name, (one, many) in loads.items())
     lines += [
         "",
         f"- {alone:.2f}× the best rival with one caller (bound 1); with --batch {gain:.1f}× (bound 2)",
+        f"- we add {share:.2f} of what the best rival adds to the model's own time (aim {MOST_ADDED}), and "
+        f"{plain[0].added_to(own) / before[0].added_to(own):.2f} of what {RELEASE} adds",
         "",
     ]
     print("\n".join(lines), flush=True)

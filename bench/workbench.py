@@ -15,20 +15,19 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from statistics import median
 
-from common import at_rest
+from common import RELEASE, at_rest
 from earlier_release import earlier_release
 from ml_site import DOMAIN, EXAMPLES, ml_platform, running_lab, up
 from platform_lab import PlatformLab, wait_for
 from results import publish
 from workbench_site import Member
 
-RELEASE = "2ac697d4"
 NOTEBOOK_PACKAGES = ("--with=jupyterlab", "--with=pip")
 PAUSE = 3
 """The seconds between two tries. A person needs longer for an edit."""
@@ -43,6 +42,12 @@ class Counts:
 def init_one_server(lab: PlatformLab) -> None:
     """Kubernetes is older than by default, because the lab gets this release without compiling it."""
     lab("init", "--name=ml", "--user=ubuntu", f"--ml={DOMAIN}", "--kubernetes=1.34.3", "--yes", "--master=10.119.42.11")
+
+
+def earlier_platform(directory: Path) -> AbstractContextManager[PlatformLab]:
+    """The platform that the latest release builds. The lab's commands run that release."""
+    release = partial(earlier_release, RELEASE, directory=directory / "source")
+    return ml_platform(directory, release, lambda lab: init_one_server(release(lab)), mirrored=())
 
 
 @contextmanager
@@ -202,8 +207,7 @@ def two_clients(directory: Path, parts: list[str], counts: Counts) -> tuple[Figu
 
 
 def two_platforms(directory: Path, parts: list[str], counts: Counts) -> tuple[Figures, Figures]:
-    release = partial(earlier_release, RELEASE, directory=directory / "source")
-    with ml_platform(directory, release, lambda lab: init_one_server(release(lab)), mirrored=()) as earlier:
+    with earlier_platform(directory) as earlier:
         with visitor(earlier) as ada:
             at_rest(15)
             before = measure(RELEASE, ada, parts, counts)

@@ -40,11 +40,15 @@ class Earlier(PlatformLab):
         return {**super().environment, "PYTHONPATH": str(self.source / "src")}
 
 
-def earlier_release(commit, lab, directory):
-    words = ["git", "archive", commit, "src", "templates", "examples"]
+def extract(commit, directory, *more_folders):
+    words = ["git", "archive", commit, "src", "templates", "examples", *more_folders]
     archive = subprocess.run(words, cwd=Path(__file__).parents[2], capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this checkout lacks the commit {commit}")
     with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
         tar.extractall(directory, filter="data")
+
+
+def earlier_release(commit, lab, directory):
+    extract(commit, directory)
     return Earlier(lab.config, lab.instance, directory)
