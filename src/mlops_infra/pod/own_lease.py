@@ -9,6 +9,7 @@ import socket
 import sys
 
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.web import RequestError, repeated
 
 _RETRY_SECONDS = 30
@@ -22,7 +23,7 @@ def free_if_own(api: Api, path: str, pod: str) -> None:
     if lease and lease["spec"].get("holderIdentity", "").startswith(f"{pod}_"):
         lease["spec"]["holderIdentity"] = ""
         api.call("PUT", path, lease)
-        sys.stdout.write(f"freed {path}, which this pod held before its restart\n")
+        say(f"freed {path}, which this pod held before its restart")
 
 
 def main(namespace: str, name: str) -> None:
@@ -32,7 +33,7 @@ def main(namespace: str, name: str) -> None:
         repeated(lambda: free_if_own(api, path, socket.gethostname()), _RETRY_SECONDS)
     except RequestError as error:
         # The operator has to start nevertheless.
-        sys.stdout.write(f"the operator may have to wait until its Lease has expired: {error}\n")
+        say(f"the operator may have to wait until its Lease has expired: {error}")
 
 
 if __name__ == "__main__":

@@ -29,4 +29,4 @@ def test_that_of_another_pod_stays(spec):
 def test_the_operator_starts_although_the_lease_cannot_be_read(monkeypatch, capsys):
     monkeypatch.setattr(own_lease, "Api", lambda: Mock(get=Mock(side_effect=RequestError("", 403, "forbidden"))))
     own_lease.main("kueue-system", "kueue.x-k8s.io")
-    assert "forbidden" in capsys.readouterr().out
+    assert "forbidden" in capsys.readouterr().err
