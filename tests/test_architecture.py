@@ -83,8 +83,8 @@ def test_text_reaches_the_terminal_only_through_ui_console(module: Path) -> None
     name = str(module.relative_to(SOURCE))
     if name == "terminal/console.py":
         return
-    # Their output is the log of their pod.
-    in_pods = ("pod/common/text.py", "pod/install/mlflow_hook.py")
+    # Their output is the log of their pod, or a pipe to `mlops`.
+    in_pods = ("pod/common/text.py", "pod/install/mlflow_hook.py", "client/runs/exec_receiver.py")
     if (name.startswith("addons/") and "/programs/" in name) or name in in_pods:
         return
     shows = name.startswith(("ui/", "cli/"))

@@ -216,6 +216,8 @@ def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
         "cli/lab.py",
         "app/backup/age_question.py",
         "app/access/revoke.py",  # A grant's runs are known only after it has ended, so it asks a second time.
+        # The command `mlops` changes only what belongs to a member.
+        *(f"client/cli/{name}_commands.py" for name in ("remove", "renew", "run", "serve")),
     }
     # Inside a change of their own, a restore makes its own engine, and a partial `up` brings its record to all masters.
     assert applies == {"app/change.py", "app/restore/restore.py", "app/up.py"}

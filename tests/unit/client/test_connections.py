@@ -3,6 +3,7 @@
 import ensurepip
 import subprocess
 import sys
+import sysconfig
 import threading
 import zipfile
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -117,8 +118,9 @@ except RequestError as error:
 
 
 def test_a_projects_urllib3_of_version_1_works_too(site, tmp_path):
-    """The pip that comes with Python has a copy of it."""
-    for wheel in Path(ensurepip.__file__).parent.glob("_bundled/pip-*.whl"):
+    """The pip that comes with Python has a copy of it. Debian keeps that wheel in a folder of its own."""
+    wheels = sysconfig.get_config_var("WHEEL_PKG_DIR") or Path(ensurepip.__file__).with_name("_bundled")
+    for wheel in Path(wheels).glob("pip-*.whl"):
         with zipfile.ZipFile(wheel) as files:
             files.extractall(tmp_path, [name for name in files.namelist() if "/urllib3/" in name])
     libraries = tmp_path / "pip/_vendor"

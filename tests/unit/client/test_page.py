@@ -20,7 +20,7 @@ from busy_platform import MARKUP, TOKEN, BusyPlatform
 from stand_in_store import AWAY
 from stored_runs import commit
 
-from mlops_infra.client import api, main
+from mlops_infra.client import main
 from mlops_infra.client.page import files, log_tail, parts, reads
 from mlops_infra.client.page.assets import STATIC, static_files
 from mlops_infra.errors import UnreachableError
@@ -119,8 +119,8 @@ def test_the_browser_may_run_only_our_scripts_and_those_write_no_markup(tab):
 
 def test_it_has_the_runs_and_the_queue_of_ps(busy, tab, monkeypatch, capsys):
     busy.fill(ended=1)
-    monkeypatch.setattr(api, "current", lambda: busy.session.login)
-    monkeypatch.setattr(api, "Session", lambda _: busy.session)
+    monkeypatch.setattr("mlops_infra.client.base.login.current", lambda: busy.session.login)
+    monkeypatch.setattr("mlops_infra.client.base.session.Session", lambda _: busy.session)
 
     def ps(*options):
         assert main.run(["ps", "--json", *options]) == 0

@@ -24,6 +24,8 @@ SHIPPED = sorted([*POD.rglob("*.py"), *POD.with_name("common").glob("*.py")])
 def test_it_needs_only_python_3_10(file):
     allowed = sys.stdlib_module_names - {"tomllib"} | set(LIBRARIES)
     allowed |= {"mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
+    if file.stem == "model_memory":
+        allowed |= {"pyarrow"}  # only for Parquet, which MLflow reads with it
     if file.stem == "tls":
         allowed |= {"truststore"}  # only on macOS and Windows
     for node in ast.walk(ast.parse(file.read_bytes(), feature_version=(3, 10))):

@@ -238,6 +238,7 @@ def test_a_long_upload_is_waited_for(platform, run, save, monkeypatch, capsys, c
 
     for module in (runs, follow):
         monkeypatch.setattr(module, "time", SimpleNamespace(sleep=sleep, time=time.time, monotonic=time.monotonic))
+    monkeypatch.setattr(follow.Changes, "wait", staticmethod(sleep))
     leave_note(platform, run, "")
     assert main.run([*command.split(), run.id]) == 0
     assert capsys.readouterr().err.count("being saved from worker") == 1
