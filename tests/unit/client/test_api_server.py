@@ -1,5 +1,6 @@
 """How a session reaches the Kubernetes API, with real TLS and proxies on the loopback."""
 
+import asyncio
 import gzip
 import json
 import select
@@ -12,6 +13,7 @@ from threading import Thread
 from types import SimpleNamespace
 
 import pytest
+import wsproto
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
@@ -19,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from company_ca import make_ca, sign
 from mlops_infra.client.base.login import Login
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.forwarding import Forwarding, open_local_port
 from mlops_infra.errors import UnreachableError
 from mlops_infra.pod.common import api
 
@@ -30,6 +33,9 @@ class Api(BaseHTTPRequestHandler):
 
     def do_GET(self):
         who = {"has_certificate": bool(self.connection.getpeercert()), "token": self.headers["Authorization"]}
+        if self.headers["Upgrade"]:
+            self.stream(json.dumps(who).encode())
+            return
         body = gzip.compress(json.dumps(who).encode())
         self.send_response(200)
         self.send_header("Content-Type", "application/json")
@@ -37,6 +43,23 @@ class Api(BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+    def stream(self, who):
+        """Speaks as the kubelet does: a message begins with its channel. It sends `who` back with each one."""
+        connection = wsproto.WSConnection(wsproto.ConnectionType.SERVER)
+        headers = [(name.lower().encode(), value.encode()) for name, value in self.headers.items()]
+        connection.initiate_upgrade_connection(headers, self.path)
+        protocols = next(connection.events()).subprotocols
+        self.wfile.write(connection.send(wsproto.events.AcceptConnection(protocols[0] if protocols else None)))
+        if self.path.endswith("/portforward?ports=8888"):
+            for channel in (b"\0", b"\1"):
+                self.wfile.write(connection.send(wsproto.events.BytesMessage(channel + (8888).to_bytes(2, "little"))))
+        with suppress(OSError):
+            while data := self.rfile.read1():
+                connection.receive_data(data)
+                for event in connection.events():
+                    if isinstance(event, wsproto.events.BytesMessage):
+                        self.wfile.write(connection.send(wsproto.events.BytesMessage(bytes(event.data) + who)))
 
     def log_message(self, *_):
         pass
@@ -49,7 +72,10 @@ class Proxy(StreamRequestHandler):
         if self.rfile.read(1) == b"\5":
             self.rfile.read(self.rfile.read(1)[0])
             self.wfile.write(b"\5\0")
-            self.server.names.append(self.rfile.read(self.rfile.read(5)[4] + 2)[:-2].decode())
+            is_address = self.rfile.read(4)[3] == 1
+            name = self.rfile.read(4 if is_address else self.rfile.read(1)[0])
+            self.rfile.read(2)
+            self.server.names.append(socket.inet_ntoa(name) if is_address else name.decode())
             self.wfile.write(b"\5\0\0\1" + bytes(6))
         else:
             self.server.names.append(self.rfile.readline().split()[1].decode().partition(":")[0])
@@ -161,3 +187,34 @@ def test_inside_a_run_each_request_has_the_present_token(site, tmp_path, monkeyp
     for token in ("first", "second"):
         (tmp_path / "token").write_text(token)
         assert session.api("GET", "pods") == {"has_certificate": False, "token": f"Bearer {token}"}
+        assert through_exec(session) == {"has_certificate": False, "token": f"Bearer {token}"}
+
+
+def through_exec(session):
+    async def talk():
+        async with asyncio.timeout(30), session.execute("pod", "program", "serve") as stream:
+            await stream.send_bytes(b"\0")
+            return json.loads((await stream.receive_bytes())[1:])
+
+    return session.start(talk()).result()
+
+
+@pytest.mark.parametrize("scheme", ["", "http", "socks5"])
+def test_websockets_and_watches_expect_the_given_name_also_through_a_proxy(site, scheme):
+    cluster = {"server": site.url, "proxy-url": scheme and f"{scheme}://{site.proxy}"}
+    session = site.session(**cluster, **{"tls-server-name": NAME})
+    assert session.api("GET", "pods") == through_exec(session) == {"has_certificate": True, "token": None}
+    session.start(session.watch("pods", "", lambda: None)).result(30)
+    assert site.proxied == (["127.0.0.1"] * 3 if scheme else [])
+    with pytest.raises(Exception, match="CERTIFICATE_VERIFY_FAILED"):
+        through_exec(site.session(**cluster, **{"tls-server-name": "other.test"}))
+
+
+def test_a_forwarded_port_passes_data_both_ways(site):
+    session = site.session(server=site.url, **{"tls-server-name": NAME})
+    pod = {"metadata": {"name": "pod", "creationTimestamp": ""}}
+    listener = open_local_port(0, 0)
+    Forwarding(session, listener, 8888, lambda: [pod])
+    with socket.create_connection(listener.getsockname(), 30) as browser:
+        browser.sendall(b"asked")
+        assert browser.recv(1000).startswith(b'asked{"has_certificate": true')

@@ -5,6 +5,7 @@ Its libraries take longer to import than most commands take, so a session import
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any
@@ -13,6 +14,7 @@ import httpx
 import httpx_ws
 
 from mlops_infra.client.base.api_server import ApiServer
+from mlops_infra.common.tls import client_context
 
 
 class Streams:
@@ -22,8 +24,8 @@ class Streams:
         self._server = server
         self._client = httpx.AsyncClient(
             base_url=server.url,
-            verify=server.context(),
-            proxy=server.proxy or None,
+            verify=_context_of(server),
+            proxy=_proxy_of(server),
             timeout=httpx.Timeout(None, connect=30),
             limits=httpx.Limits(max_connections=None),
             trust_env=False,
@@ -33,7 +35,7 @@ class Streams:
     async def websocket(self, path: str, **options: Any) -> AsyncIterator[httpx_ws.AsyncWebSocketSession]:
         socket: httpx_ws.AsyncWebSocketSession
         try:
-            async with httpx_ws.aconnect_ws(path, self._client, **self._options(), **options) as socket:
+            async with httpx_ws.aconnect_ws(path, self._client, headers=self._server.headers(), **options) as socket:
                 yield socket
         except httpx_ws.WebSocketDisconnect as end:
             if end.code not in (0, 1000):
@@ -41,8 +43,25 @@ class Streams:
 
     def get(self, path: str, query: dict[str, str], accept: str) -> AbstractAsyncContextManager[httpx.Response]:
         """Returns a context with an answer that can be read while it arrives."""
-        return self._client.stream("GET", path, params=query, **self._options(Accept=accept))
+        return self._client.stream("GET", path, params=query, headers=self._server.headers() | {"Accept": accept})
 
-    def _options(self, **headers: str) -> dict[str, Any]:
-        extensions = {"sni_hostname": self._server.tls_name} if self._server.tls_name else {}
-        return {"headers": self._server.headers() | headers, "extensions": extensions}
+
+def _context_of(server: ApiServer) -> ssl.SSLContext:
+    """Returns a context that expects the server's `tls_name`. httpx ignores `sni_hostname` behind an HTTP proxy."""
+    context = server.context()
+    wrap_bio = context.wrap_bio
+
+    def wrap_with_name(incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *_: Any, **__: Any) -> ssl.SSLObject:
+        return wrap_bio(incoming, outgoing, server_hostname=server.tls_name)
+
+    if server.tls_name:
+        context.wrap_bio = wrap_with_name  # type: ignore[method-assign]
+    return context
+
+
+def _proxy_of(server: ApiServer) -> httpx.Proxy | None:
+    if not server.proxy:
+        return None
+    # The same CAs as for other requests, and not those of certifi.
+    trust = client_context() if server.proxy.startswith("https:") else None
+    return httpx.Proxy(server.proxy, ssl_context=trust)
