@@ -3,6 +3,7 @@
 import os
 import time
 from dataclasses import replace
+from threading import Event
 
 import pytest
 
@@ -34,7 +35,7 @@ def spare_of(write, tmp_path):
     """A function that returns the spare of a cached environment, as a new pod sees it."""
     original = tmp_path / "cached"
     write({"lib/a.py": "1", "bin/tool": f"#!{original}/bin/python", "bin/alias": original / "bin/tool"}, "cached")
-    return lambda: Spare(original, tmp_path / PREPARED, tmp_path / "own")
+    return lambda has_gpus=False: Spare(original, tmp_path / PREPARED, tmp_path / "own", has_gpus=has_gpus)
 
 
 def make(spare):
@@ -49,6 +50,27 @@ def test_one_run_gets_the_spare_and_finds_its_own_paths_in_it(spare_of, tmp_path
     assert spare_of().take(own)
     assert (own / "bin/alias").read_text() == f"#!{own}/bin/python"
     assert not spare_of().take(tmp_path / "other")
+
+
+def test_a_pod_with_gpus_begins_the_spare_at_once_and_does_not_wait_for_it(spare_of, monkeypatch):
+    begun = Event()
+    may_end = Event()
+    ended = Event()
+
+    def clone(*_, **__):
+        begun.set()
+        may_end.wait(30)
+        ended.set()
+
+    monkeypatch.setattr(spare_module.cloning, "clone", clone)
+    monkeypatch.setattr(spare_module, "_HEAD_START", 600)
+    monkeypatch.setattr(spare_module, "_LONGEST_DELAY", 600)
+    spare = spare_of(has_gpus=True)
+    spare.make_soon()
+    assert begun.wait(30)
+    spare.complete()
+    assert not ended.is_set()
+    may_end.set()
 
 
 def test_a_spare_gets_what_a_run_has_compiled_and_not_what_it_has_changed(spare_of, write, tmp_path):

@@ -131,7 +131,7 @@ class Installation:
         if not self.order.recipe.has_program:
             cloning.clone(original, ENVIRONMENT)
             return None
-        spare = Spare(original, Path(RUNS_FOLDER, PREPARED), ENVIRONMENT)
+        spare = Spare(original, Path(RUNS_FOLDER, PREPARED), ENVIRONMENT, has_gpus=bool(self.order.recipe.gpus))
         # The same folder as ENVIRONMENT, but a rename cannot cross mounts.
         if not spare.take(Path(RUNS_FOLDER, os.environ["POD"], WORK.name, ENVIRONMENT.name)):
             cloning.clone(original, ENVIRONMENT)

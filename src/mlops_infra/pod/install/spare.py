@@ -16,20 +16,22 @@ from mlops_infra.pod.node_cache.pruning import Disk
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _HEAD_START = 3
 """The seconds for which a program has the node's cores and disk to itself."""
-_LONGEST_DELAY = 20
-"""The seconds for which the pod of a short run stays for the spare, after it has reported its result."""
+_LONGEST_DELAY = 5
+"""The seconds for which a pod without GPUs stays for the spare, after its run has ended."""
 
 
 class Spare:
     """The next clone of `original`, in the folder `prepared`. Programs will find it at `seen_at`.
 
     It is made from the original, never from a run's clone, and only one run gets it.
+    A pod that `has_gpus` never stays for it, and so begins it at once.
     """
 
-    def __init__(self, original: Path, prepared: Path, seen_at: Path) -> None:
+    def __init__(self, original: Path, prepared: Path, seen_at: Path, *, has_gpus: bool) -> None:
         self._original = original
         self._prepared = prepared
         self._seen_at = seen_at
+        self._has_gpus = has_gpus
         # It links to the files of one installation, and a power cut may have emptied its own.
         installed = (original / "bin").stat().st_mtime_ns
         self.path = prepared / f"{SPARE}{original.name}-{installed}-{_BOOT_ID.read_text('ascii').strip()}"
@@ -45,12 +47,14 @@ class Spare:
         return True
 
     def make_soon(self) -> None:
+        if self._has_gpus:
+            self._is_due.set()
         self._maker.start()
 
     def complete(self) -> None:
-        """Waits for what `make_soon` has begun."""
+        """Waits for what `make_soon` has begun, unless that would hold GPUs."""
         self._is_due.set()
-        if self._maker.is_alive():
+        if self._maker.is_alive() and not self._has_gpus:
             self._maker.join(_LONGEST_DELAY)
 
     def _make_when_due(self) -> None:
