@@ -1,26 +1,26 @@
 """`mlops exec` with real files. The notebook is a folder, and a local shell takes the place of ssh."""
 
+import json
 import os
 import shutil
 import signal
 import subprocess
 import sys
-import time
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import asdict, replace
 from types import SimpleNamespace
 
 import pytest
 
-from mlops_infra.client.base.login import Login, home
+from mlops_infra.client.base.login import Login, current, home
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.env_files import EnvFiles
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.runs import exec_channel, exec_setup, exec_sync, pull
 from mlops_infra.client.runs.exec_channel import Connection, Receiver, remembered_connection
-from mlops_infra.client.runs.exec_command import run_line, shell_line
+from mlops_infra.client.runs.exec_command import execute, run_line, shell_line
 from mlops_infra.client.runs.exec_sync import Record, send_changes
-from mlops_infra.errors import InfraError
+from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.pod.contract.recipe import Recipe
 
 ID = "abcd1234"
@@ -44,12 +44,12 @@ class Notebook:
         self.project = folder / "project"
         self.top = folder / "code"
         self.control = folder / "control"
-        self.recipe = Recipe(kind="notebook", command=[], code="1/code/list.json.gz")
         self.said = []
         write(self.project, {"train.py": "0", "lib/a.py": "0", "lib/b.py": "0", "requirements.txt": "six"})
         write(self.control, {"start": ""})
         code = Code(read_tree(self.project))
         code.write_to(self.top)
+        self.recipe = Recipe(kind="notebook", command=[], code=code.path_in("1"))
         self.stored = {f"1/code/{pack}": code._read(pack) for pack in code.snapshot.packs}
         self.stored[self.recipe.code] = code.snapshot.to_bytes()
 
@@ -303,14 +303,30 @@ def test_only_an_own_notebook_is_taken(kind, person, text):
         exec_setup.refuse_other_runs(SimpleNamespace(id=ID, kind=kind, person=person), "ada")
 
 
-def test_a_connection_serves_one_login_for_a_limited_time(tmp_path, monkeypatch):
+def test_a_connection_serves_one_login(tmp_path, monkeypatch):
     monkeypatch.setenv("MLOPS_HOME", str(tmp_path))
     login = Login("ada", "lab", "team", "2999-01-01", {})
     monkeypatch.setattr(exec_channel, "current", lambda: login)
     (tmp_path / "sockets").mkdir(0o700)
-    connection = Connection(ID, "true", "host", [], str(tmp_path / "sockets/one"), time.time())
+    connection = Connection(ID, "true", "host", [], str(tmp_path / "sockets/one"))
     connection.remember("new")
-    replace(connection, opened=time.time() - exec_channel.LONGEST_USE).remember("old")
-    assert (remembered_connection("new"), remembered_connection("old")) == (connection, None)
+    assert (remembered_connection("new"), remembered_connection("other")) == (connection, None)
     login = replace(login, person="sam")
     assert remembered_connection("new") is None
+
+
+def test_an_open_connection_serves_neither_a_revoked_nor_an_expired_grant(notebook, tmp_path):
+    login = Login("ada", "lab", "team", "2999-01-01T00:00:00+00:00", {})
+    write(home(), {"login.json": json.dumps(asdict(login))})
+    ssh = tmp_path / "ssh"
+    ssh.write_text(f'#!/bin/sh\ncase "$*" in *"-O exit"*) touch {tmp_path}/closed ;; esac\n')
+    ssh.chmod(0o700)
+    (tmp_path / "sockets").mkdir(0o700)
+    Connection(ID, str(ssh), "host", [], str(tmp_path / "sockets/one")).remember(ID)
+    session = SimpleNamespace(login=current(), namespace="team", api=lambda *_, **__: {"status": {"allowed": False}})
+    with pytest.raises(InfraError, match="no longer allows"):
+        execute(ID, ["true"], notebook.project, session, print, overwrite=False)
+    assert (tmp_path / "closed").exists()
+    write(home(), {"login.json": json.dumps(asdict(replace(login, expires="2020-01-01T00:00:00+00:00")))})
+    with pytest.raises(ConfigError, match="expired"):
+        execute(ID, ["true"], notebook.project, session, print, overwrite=False)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import cache
 from pathlib import Path
 
 import typer
@@ -36,5 +35,4 @@ def exec_in_notebook(
     from mlops_infra.client.runs.exec_command import execute
 
     screen = Screen(as_json=False)
-    session = cache(lambda: shared.client(screen).session)
-    return execute(id_, command, Path(), session, screen.say, overwrite=overwrite)
+    return execute(id_, command, Path(), shared.session(), screen.say, overwrite=overwrite)

@@ -9,7 +9,6 @@ import shlex
 import stat
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -24,8 +23,6 @@ from mlops_infra.pod.common.environment import CODE, CONTROL
 
 LONGEST_PAUSE = 300
 """The most seconds for which a connection stays open without a command."""
-LONGEST_USE = 900
-"""The seconds after which a connection takes no more commands. A new one makes the platform check the grant again."""
 _LONGEST_SOCKET = 80
 """A socket's path has at most 104 bytes on macOS, and ssh first adds 17 to it."""
 
@@ -39,7 +36,6 @@ class Connection:
     host: str
     options: list[str]
     socket: str = ""
-    opened: float = 0.0
 
     def ssh(self, *options: str) -> list[str]:
         """Returns the command line of ssh, to which a line for the notebook's shell can be added."""
@@ -51,7 +47,7 @@ class Connection:
         """Opens a connection that closes `pause` seconds after its last command, where OpenSSH can do that."""
         if not (socket := _new_socket()):
             return self
-        shared = replace(self, socket=socket, opened=time.time())
+        shared = replace(self, socket=socket)
         command = shared.ssh("-M", "-N", "-f", f"-oControlPersist={pause}", "-oServerAliveInterval=10")
         # It outlives this process, so it may have neither our streams nor the terminal's Ctrl-C.
         with tempfile.NamedTemporaryFile() as log, Path(log.name).open(encoding="utf-8", errors="replace") as said:
@@ -69,6 +65,10 @@ class Connection:
             raise UnreachableError(f"ssh cannot connect to {self.id}", remedy="`mlops ps` shows whether it still runs.")
         return shared
 
+    def close(self) -> None:
+        """Ends the shared connection, with the commands that still use it."""
+        subprocess.run(self.ssh("-O", "exit"), stdin=subprocess.DEVNULL, capture_output=True, check=False)
+
     def remember(self, name: str) -> None:
         if self.socket:
             file = _connection_file(name)
@@ -77,19 +77,13 @@ class Connection:
 
 
 def remembered_connection(name: str) -> Connection | None:
-    """Returns the connection that an earlier call with this id or name has left open, unless it is too old."""
+    """Returns the connection that an earlier call with this id or name has left open."""
     try:
         connection = Connection(**json.loads(_connection_file(name).read_bytes()))
         is_ours = _is_private(Path(connection.socket).parent)
     except (FileNotFoundError, ValueError, TypeError):
         return None
-    if not is_ours:
-        return None
-    if 0 <= time.time() - connection.opened < LONGEST_USE:
-        return connection
-    # Commands that still use it go on.
-    subprocess.run(connection.ssh("-O", "stop"), stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    return None
+    return connection if is_ours else None
 
 
 def _connection_file(name: str) -> Path:

@@ -1,6 +1,6 @@
 """`mlops exec`: sends the project's changes to a notebook, and runs a command there.
 
-With an open connection it asks the platform nothing, and does not even import its clients.
+With an open connection it asks the platform only whether the grant still holds, and imports little.
 """
 
 from __future__ import annotations
@@ -11,17 +11,15 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from mlops_infra.client.base.login import home
+from mlops_infra.client.base.login import NEW_GRANT, home
+from mlops_infra.client.base.session import ForbiddenError, Session
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.project.typed_command import understood
 from mlops_infra.client.runs.exec_channel import Connection, Receiver, remembered_connection
 from mlops_infra.client.runs.exec_sync import Record, send_changes
+from mlops_infra.client.runs.pod_access import may_use
 from mlops_infra.errors import ExitCode
-
-if TYPE_CHECKING:
-    from mlops_infra.client.base.session import Session
 
 _SIGINT = 2
 _SIGKILL = 9
@@ -32,7 +30,7 @@ def execute(
     name: str,
     typed: Sequence[str],
     folder: Path,
-    session: Callable[[], Session],
+    session: Session,
     say: Callable[[str], None],
     *,
     overwrite: bool,
@@ -41,13 +39,14 @@ def execute(
     with ExitStack() as stack:
         receiver = None
         if connection := remembered_connection(name):
-            # It starts while the files are read. If the connection has closed, ssh must not open one unchecked.
+            # It starts while the grant and the files are read. If the connection has closed, ssh must not open one.
             shell = connection.ssh("-T", "-oProxyCommand=false")
             receiver = stack.enter_context(closing(Receiver(shell, connection.id)))
+            _refuse_revoked_grant(session, connection)
         # Not the memory of `mlops run`: each use keeps only what it has needed.
         tree = read_tree(folder, memory=home() / "exec")
         if not (connection and receiver and receiver.is_ready()):
-            connection = _connect(session(), name, say)
+            connection = _connect(session, name, say)
             receiver = stack.enter_context(closing(Receiver(connection.ssh("-T"), connection.id)))
             if not receiver.is_ready():
                 raise receiver.failure()
@@ -56,13 +55,20 @@ def execute(
         if not (record := Record.load(connection.id, tree.root)):
             from mlops_infra.client.runs.exec_setup import first_record
 
-            record = first_record(session(), connection.id, tree, say, overwrite=overwrite)
+            record = first_record(session, connection.id, tree, say, overwrite=overwrite)
         command = understood(typed, tree, has_own_image=record.has_own_image)
         send_changes(tree, record, receiver, say, overwrite=overwrite)
         has_terminal = sys.stdin.isatty() and sys.stdout.isatty()
         shell = connection.ssh("-t" if has_terminal else "-T", "-oLogLevel=QUIET")
         line = shell_line(command.arguments, command.variables, tree.folder, receiver)
         return run_line(shell, line, receiver, has_terminal=has_terminal)
+
+
+def _refuse_revoked_grant(session: Session, connection: Connection) -> None:
+    """Kubernetes checks the rights only when a connection is opened."""
+    if not may_use(session, "exec"):
+        connection.close()
+        raise ForbiddenError(f"Your grant no longer allows commands in {connection.id}", remedy=NEW_GRANT)
 
 
 def _connect(session: Session, name: str, say: Callable[[str], None]) -> Connection:

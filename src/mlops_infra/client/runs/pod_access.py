@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run
 from mlops_infra.errors import InfraError, UsageError
+
+if TYPE_CHECKING:
+    from mlops_infra.client.runs.runs import Run  # Importing it would delay each `mlops exec`.
 
 
 def refuse_ended(run: Run) -> None:
