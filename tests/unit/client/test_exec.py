@@ -6,11 +6,13 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from contextlib import closing
 from dataclasses import asdict, replace
 from types import SimpleNamespace
 
 import pytest
+from stand_in_store import ARTIFACTS, Pod, StandInApi
 
 from mlops_infra.client.base.login import Login, current, home
 from mlops_infra.client.project.code import Code
@@ -330,3 +332,91 @@ def test_an_open_connection_serves_neither_a_revoked_nor_an_expired_grant(notebo
     write(home(), {"login.json": json.dumps(asdict(replace(login, expires="2020-01-01T00:00:00+00:00")))})
     with pytest.raises(ConfigError, match="expired"):
         execute(ID, ["true"], notebook.project, session, print, overwrite=False)
+
+
+@pytest.fixture
+def save_and_pull(notebook, store, roomy_node, tmp_path_factory):
+    """A function that saves the notebook's files now, and returns one that pulls this snapshot."""
+
+    def save(born=-60):
+        born += int(time.time()) - 1_800_000_000
+        store.clear()
+        store.update(notebook.stored)
+        store[f"{ARTIFACTS}/mlops.json"] = json.dumps({"command": [], "code": notebook.recipe.code}).encode()
+        pod = Pod(tmp_path_factory.mktemp("pod"), store, saved=".", born=born)
+        shutil.copytree(notebook.top, pod.top, dirs_exist_ok=True)
+        pod.finish()
+        run = SimpleNamespace(id=ID, kind="notebook", artifacts=ARTIFACTS, has_ended=True)
+        session = SimpleNamespace(tracking=store, api=StandInApi())
+        return lambda: pull.pull(session, run, None, notebook.project, overwrite=False)
+
+    return save
+
+
+def send_versions(notebook, *versions):
+    for text in versions:
+        write(notebook.project, {"train.py": text})
+        notebook.send()
+
+
+def edit_later(notebook, name, text):
+    write(notebook.top, {name: text})
+    os.utime(notebook.top / name, (time.time() + 30,) * 2)
+
+
+@pytest.mark.parametrize("later", [[], ["three"], ["three", "0"]], ids=["saved", "older snapshot", "reverted"])
+@pytest.mark.parametrize("unsent", [None, "0", "not sent"])
+def test_pull_brings_the_notebooks_edits_and_keeps_the_local_ones(notebook, save_and_pull, later, unsent):
+    send_versions(notebook, "1", "two")
+    edit_later(notebook, "lib/a.py", "there")
+    fetch = save_and_pull()
+    (notebook.project / "lib/b.py").unlink()
+    send_versions(notebook, *later)
+    if unsent:
+        write(notebook.project, {"train.py": unsent})
+    expected = texts(notebook.project) | {"lib/a.py": "there"}
+    for _ in range(2):
+        fetch()
+        assert texts(notebook.project) == expected
+
+
+@pytest.mark.parametrize("text", ["there", "1"])
+def test_pull_brings_an_edit_of_what_exec_has_sent(notebook, save_and_pull, text):
+    send_versions(notebook, "1", "two")
+    for version in (text, "again", "and again"):
+        edit_later(notebook, "train.py", version)
+        save_and_pull()()
+        assert texts(notebook.project)["train.py"] == version
+        notebook.send()
+
+
+@pytest.mark.parametrize(("local", "born"), [("edited", -60), ("0", -60), ("1", 20)], ids=["edit", "revert", "restart"])
+def test_pull_refuses_a_change_on_both_sides(notebook, save_and_pull, local, born):
+    send_versions(notebook, "1")
+    edit_later(notebook, "train.py", "there")
+    write(notebook.project, {"train.py": local})
+    with pytest.raises(InfraError, match="different content"):
+        save_and_pull(born)()
+    assert texts(notebook.project)["train.py"] == local
+
+
+def test_pull_does_not_take_an_older_version_that_exec_never_saw_for_a_newer_one(notebook, save_and_pull):
+    write(notebook.top, {"train.py": "tried"})
+    fetch = save_and_pull()
+    write(notebook.top, {"train.py": "0"})
+    send_versions(notebook, "1")
+    with pytest.raises(InfraError, match="different content"):
+        fetch()
+    assert texts(notebook.project)["train.py"] == "1"
+
+
+def test_pull_keeps_an_edit_of_what_it_has_brought(notebook, save_and_pull):
+    notebook.send()
+    edit_later(notebook, "train.py", "there")
+    fetch = save_and_pull()
+    fetch()
+    write(notebook.project, {"train.py": "edited"})
+    assert "train.py" in fetch().notices[-1]
+    notebook.send()
+    fetch()
+    assert texts(notebook.project)["train.py"] == "edited"

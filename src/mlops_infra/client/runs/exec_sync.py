@@ -57,7 +57,11 @@ class Record:
     left_out: list[str] = field(default_factory=list)
     """The files that a notice has named as left out."""
     history: dict[str, list[str]] = field(default_factory=dict)
-    """All marks that a file has had in `common`, or was about to get, if it has changed."""
+    """All marks that a changed file has had in `common`, was about to get, or was about to lose in the notebook."""
+    times: dict[str, int] = field(default_factory=dict)
+    """When the notebook got a changed file's last version, in nanoseconds of its clock."""
+    from_notebook: list[str] = field(default_factory=list)
+    """The changed files whose last version has come from a pull instead."""
     pod_started: int = 0
     """The pod that is known to have got `common`. It is 0 during a transfer."""
 
@@ -70,6 +74,10 @@ class Record:
             return None
         record.common = {name: Version(*version) for name, version in record.common.items()}
         return record
+
+    def is_newly_pulled(self, name: str, mark: str, pulled: Collection[str]) -> bool:
+        """Whether a local version has come from the notebook, and is no return to an earlier one."""
+        return mark in pulled and mark not in self.history.get(name, ())
 
     def save(self, id_: str, root: Path) -> None:
         file = _record_file(id_, root)
@@ -169,7 +177,7 @@ def _plan(
             plan.kept.append(name)
         elif is_unchanged_there or overwrite:
             plan.writes[name] = there[name]
-        elif version.mark in pulled and version.mark not in record.history.get(name, ()):
+        elif record.is_newly_pulled(name, version.mark, pulled):
             continue  # The change came from the notebook, which has gone on since.
         elif there[name] in pulled:
             plan.writes[name] = there[name]
@@ -189,19 +197,26 @@ def _send(
 ) -> None:
     id_ = receiver.id
     there = receiver.ask("compare", names=list(changes))
-    plan = _plan(changes, record, there, _pulled_marks(id_), overwrite=overwrite)
+    pulled = _pulled_marks(id_)
+    plan = _plan(changes, record, there, pulled, overwrite=overwrite)
     if plan.conflicts:
         raise InfraError(
             f"Nothing was run: changed both here and in {id_}: {some_of(plan.conflicts)}",
             remedy=f"Fetch the notebook's version with `mlops pull {id_} --to ANOTHER-FOLDER` and merge it, "
             "or add --overwrite to lose it.",
         )
+    record.from_notebook = [name for name in record.from_notebook if name not in changes]
     for name, version in changes.items():
+        if name not in plan.writes and record.is_newly_pulled(name, version.mark, pulled):
+            record.from_notebook.append(name)
+        record.times.pop(name, None)
         marks = [*record.history.get(name, ()), record.common.get(name, _NOTHING).mark, version.mark]
+        if name in plan.writes:
+            marks.append(there[name])
         record.history[name] = list(dict.fromkeys(marks))
     record.pod_started = 0
     record.save(id_, tree.root)
-    _transfer(tree.files, changes, plan, receiver, say)
+    record.times |= _transfer(tree.files, changes, plan, receiver, say)
     for name, version in changes.items():
         if version.mark == ABSENT:
             del record.common[name]
@@ -220,7 +235,8 @@ def _send(
 
 def _transfer(
     files: Files, changes: Mapping[str, Version], plan: _Plan, receiver: Receiver, say: Callable[[str], None]
-) -> None:
+) -> dict[str, int]:
+    """Returns the notebook's time for each file."""
     writes = {
         name: {
             "expected": mark,
@@ -243,6 +259,7 @@ def _transfer(
     if answer["changing"]:
         files.forget()
         raise _changing_error(answer["changing"])
+    return dict(answer["times"])
 
 
 def _chunks(files: Files, name: str) -> Iterator[bytes]:

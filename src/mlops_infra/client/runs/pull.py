@@ -7,12 +7,16 @@ import os
 import posixpath
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 
 from mlops_infra.client.base.login import home
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.tree import root_of
 from mlops_infra.client.project.windows_files import is_mended_copy
+from mlops_infra.client.runs.exec_receiver import ABSENT
+from mlops_infra.client.runs.exec_sync import Record
+from mlops_infra.client.runs.pull_after_exec import Changed, side_of_change
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import JOURNALS, chosen_entries
@@ -23,6 +27,7 @@ from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.formats import NewerFormatError
 from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.snapshots.generations import attempt_of
 from mlops_infra.pod.snapshots.packs import (
     SMALL,
     PackError,
@@ -89,7 +94,10 @@ def pull(
     loss = transfer.kept.loss()
     if transfer.damaged:
         loss = f"these files are damaged or missing in the store: {some_of(sorted(transfer.damaged))}"
-    return Pulled(files, transfer.kept.notices(), unsaved_error(run, notes, loss))
+    notices = transfer.kept.notices()
+    if transfer.newer_here:
+        notices = [*notices, f"kept, because your version is newer than the saved one: {some_of(transfer.newer_here)}"]
+    return Pulled(files, notices, unsaved_error(run, notes, loss))
 
 
 def _entries_to_pull(session: Session, kept: Kept, paths: Sequence[str], *, is_into_project: bool) -> dict[str, Entry]:
@@ -118,6 +126,8 @@ class _Transfer:
     """The files that an earlier pull has brought, and that are the same on both sides."""
     damaged: list[str] = field(default_factory=list)
     """The files that the store has lost. They are no longer among the entries."""
+    newer_here: list[str] = field(default_factory=list)
+    """The files that stay as they are here. They are no longer among the entries either."""
 
     def download(self, paths: Sequence[str], snapshot: str, progress: Progress) -> None:
         run = self.kept.run
@@ -141,12 +151,17 @@ class _Transfer:
         """Returns the files and links that are here now."""
         run = self.kept.run
         _refuse_obstacles(run, self.entries, self.folder)
+        new = {name: _mark(name, self.staged / name) for name, entry in self._wanted().items() if entry.kind != FOLDER}
+        sides = self._sides_of_changes(new)
+        self.newer_here = sorted(name for name, side in sides.items() if side is Changed.HERE)
+        for name in self.newer_here:
+            del new[name], self.entries[name]
         names = sorted(name for name, entry in self.entries.items() if entry.kind != FOLDER)
-        new = {name: _mark(name, self.staged / name) for name in names if name not in self.unchanged}
         journals = _stale_journals(self.entries, self.staged, self.folder)
         own = [name for name in journals if not name.endswith("-shm") and (self.folder / name).stat().st_size]
         try:
-            self._refuse_changed_files([*new, *own], set(new.values()))
+            self._refuse([name for name, side in sides.items() if side is Changed.BOTH])
+            self._refuse_changed_files([name for name in (*new, *own) if name not in sides], set(new.values()))
         except InfraError:
             if sum(entry.size for entry in self._wanted().values()) < SMALL:
                 remove(self.staged)  # A larger download stays for --overwrite.
@@ -158,6 +173,33 @@ class _Transfer:
             (self.folder / name).unlink()
         _move(self._wanted(), self.staged, self.folder, is_project=run.kind == "notebook")
         return [self.folder / name for name in names]
+
+    @cached_property
+    def _exec_record(self) -> Record | None:
+        if self.overwrite or not self.is_into_project:
+            return None
+        return Record.load(self.kept.run.id, self.folder)
+
+    def _sides_of_changes(self, new: Mapping[str, str]) -> dict[str, Changed]:
+        """Returns where each differing file has changed, if `mlops exec` has used this folder."""
+        if not (record := self._exec_record):
+            return {}
+        pulled = _read_marks(self.kept)
+        pod_time = attempt_of(self.kept.generation) * 10**9
+        sides = {}
+        for name, saved in new.items():
+            entry = self.entries[name]
+            path = _place(self.folder / name, entry.kind)
+            # exec knows a link, and not the file behind it.
+            if entry.kind == FILE and (self.folder / name).is_symlink():
+                continue
+            local = _mark(name, path) if os.path.lexists(path) else ABSENT
+            if local != saved:
+                sides[name] = side_of_change(
+                    record, name, local=local, saved=saved, pulled=pulled, saved_time=entry.mtime_ns, pod_time=pod_time
+                )
+        # What exec has never changed may still be what the notebook has got, with other line ends.
+        return {name: side for name, side in sides.items() if side is not Changed.BOTH or name in record.history}
 
     def _wanted(self) -> dict[str, Entry]:
         return {name: entry for name, entry in self.entries.items() if name not in self.unchanged}
@@ -210,7 +252,9 @@ class _Transfer:
                 different.append(name)
             elif _source_mark(_mark(name, path.resolve()), entry) in marks:
                 self.unchanged.add(name)
-        self._refuse_changed_files(different, ())
+        # After `mlops exec`, only the download shows which side is newer.
+        if not self._exec_record:
+            self._refuse_changed_files(different, ())
 
     def _refuse_changed_files(self, names: list[str], new_marks: Collection[str]) -> None:
         """Raises InfraError for a file that is neither the new one, nor a pulled one, nor what a notebook has got."""
@@ -226,11 +270,14 @@ class _Transfer:
         if changed and run.kind == "notebook":
             for name in self._as_sent(changed):
                 del changed[name]
+        self._refuse(changed)
+
+    def _refuse(self, changed: Collection[str]) -> None:
         if changed:
             raise InfraError(
                 f"Nothing was fetched: these files in {self.folder} have different content",
                 details="\n".join(sorted(changed)[:20]),
-                remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER, or --overwrite to lose them.",
+                remedy=f"mlops pull {self.kept.run.id} --to ANOTHER-FOLDER, or --overwrite to lose them.",
             )
 
     def _as_sent(self, places: Mapping[str, Path]) -> list[str]:
