@@ -138,8 +138,12 @@ def test_exec_runs_an_edit_and_lets_the_notebook_end(ada):
     ada.write("edited.py", "print(2)")
     assert "edited.py" in ada("exec", id_, "--", "python", "edited.py", rc=1).stderr
     assert ada("exec", id_, "--overwrite", "--", "python", "edited.py").stdout == "2\n"
+    ada("exec", id_, "--", "echo there >made")
     ada.until_state(id_, "finished")
     assert "has ended" in ada("exec", id_, "--", "true", rc=1).stderr
+    ada.write("edited.py", "print(3)")
+    ada("pull", id_)
+    assert [(ada.folder / name).read_text() for name in ("edited.py", "made")] == ["print(3)", "there\n"]
 
 
 def test_a_run_says_that_shared_is_missing(lab, ada):
