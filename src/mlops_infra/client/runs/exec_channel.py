@@ -173,8 +173,9 @@ class Receiver:
             self._process.wait()
 
     def _send(self, chunks: Iterable[bytes]) -> None:
+        requests = self._process.stdin
         # The missing answer tells that the process has ended.
         with suppress(BrokenPipeError):
             for chunk in chunks:
-                self._process.stdin.write(chunk)
-            self._process.stdin.flush()
+                requests.write(chunk)
+            requests.flush()
