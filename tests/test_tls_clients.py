@@ -50,7 +50,6 @@ EXCEPTIONS = {
     "app/user_files/chain.py": "it checks files, and connects to nothing",
     "builds/stand_ins/elk.py": "plain HTTP",
     "client/base/login.py": "it checks files, and connects to nothing",
-    "client/base/streams.py": "api_server.py gives it the context",
     "doctor/outside.py": "it reads a certificate that it does not trust",
     "lab/poll.py": "it asks only whether a server answers",
 }
