@@ -290,7 +290,9 @@ def test_the_command_ends_with_ctrl_c_and_with_mlops(notebook, is_interrupt):
     script = "import signal, time; signal.signal(2, signal.SIG_DFL); print(flush=True); time.sleep(60)"
     with notebook.receiver() as receiver:
         line = shell_line([sys.executable, "-c", script], {}, ".", receiver)
-        with subprocess.Popen([*SHELL, line], stdout=subprocess.PIPE, start_new_session=True) as command:
+        # Tests that were started with nohup ignore SIGHUP, and child processes inherit that.
+        words = ["env", "--default-signal=HUP", *SHELL, line]
+        with subprocess.Popen(words, stdout=subprocess.PIPE, start_new_session=True) as command:
             command.stdout.readline()
             if is_interrupt:
                 assert receiver.ask("signal", number=signal.SIGINT)
