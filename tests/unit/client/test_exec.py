@@ -6,7 +6,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from contextlib import closing
 from dataclasses import asdict, replace
 from types import SimpleNamespace
@@ -340,12 +339,11 @@ def test_an_open_connection_serves_neither_a_revoked_nor_an_expired_grant(notebo
 def save_and_pull(notebook, store, roomy_node, tmp_path_factory):
     """A function that saves the notebook's files now, and returns one that pulls this snapshot."""
 
-    def save(born=-60):
-        born += int(time.time()) - 1_800_000_000
+    def save():
         store.clear()
         store.update(notebook.stored)
         store[f"{ARTIFACTS}/mlops.json"] = json.dumps({"command": [], "code": notebook.recipe.code}).encode()
-        pod = Pod(tmp_path_factory.mktemp("pod"), store, saved=".", born=born)
+        pod = Pod(tmp_path_factory.mktemp("pod"), store, saved=".")
         shutil.copytree(notebook.top, pod.top, dirs_exist_ok=True)
         pod.finish()
         run = SimpleNamespace(id=ID, kind="notebook", artifacts=ARTIFACTS, has_ended=True)
@@ -363,7 +361,6 @@ def send_versions(notebook, *versions):
 
 def edit_later(notebook, name, text):
     write(notebook.top, {name: text})
-    os.utime(notebook.top / name, (time.time() + 30,) * 2)
 
 
 @pytest.mark.parametrize("later", [[], ["three"], ["three", "0"]], ids=["saved", "older snapshot", "reverted"])
@@ -382,23 +379,40 @@ def test_pull_brings_the_notebooks_edits_and_keeps_the_local_ones(notebook, save
         assert texts(notebook.project) == expected
 
 
-@pytest.mark.parametrize("text", ["there", "1"])
-def test_pull_brings_an_edit_of_what_exec_has_sent(notebook, save_and_pull, text):
-    send_versions(notebook, "1", "two")
-    for version in (text, "again", "and again"):
+def test_pull_brings_one_edit_after_another_between_calls_of_exec(notebook, save_and_pull):
+    notebook.send()
+    for version in ("there", "again", "and again"):
         edit_later(notebook, "train.py", version)
         save_and_pull()()
         assert texts(notebook.project)["train.py"] == version
         notebook.send()
 
 
-@pytest.mark.parametrize(("local", "born"), [("edited", -60), ("0", -60), ("1", 20)], ids=["edit", "revert", "restart"])
-def test_pull_refuses_a_change_on_both_sides(notebook, save_and_pull, local, born):
+def test_pull_keeps_a_sent_edit_that_an_open_tab_has_overwritten(notebook, save_and_pull):
+    send_versions(notebook, "1")
+    edit_later(notebook, "train.py", "0")
+    assert "train.py" in save_and_pull()().notices[-1]
+    assert texts(notebook.project)["train.py"] == "1"
+
+
+def test_pull_puts_no_saved_journal_beside_a_newer_database(notebook, save_and_pull):
+    notebook.send()
+    write(notebook.top, {"study.db": "old", "study.db-wal": "old pages"})
+    fetch = save_and_pull()
+    fetch()
+    write(notebook.project, {"study.db": "newer"})
+    (notebook.project / "study.db-wal").unlink()
+    fetch()
+    assert texts(notebook.project)["study.db"] == "newer" and not (notebook.project / "study.db-wal").exists()
+
+
+@pytest.mark.parametrize("local", ["edited", "0", "1"], ids=["edit", "revert", "sent edit"])
+def test_pull_refuses_a_change_on_both_sides(notebook, save_and_pull, local):
     send_versions(notebook, "1")
     edit_later(notebook, "train.py", "there")
     write(notebook.project, {"train.py": local})
     with pytest.raises(InfraError, match="different content"):
-        save_and_pull(born)()
+        save_and_pull()()
     assert texts(notebook.project)["train.py"] == local
 
 

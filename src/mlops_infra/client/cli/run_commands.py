@@ -203,7 +203,8 @@ def pull(
         return 0
     pulled = client.pull(id_, to, paths=paths or (), snapshot=snapshot, overwrite=overwrite, allow_incomplete=True)
     files = [str(path) for path in pulled.files]
-    screen.answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
+    nothing = "No file was fetched." if pulled.notices else f"{id_} has saved no files."
+    screen.answer({"files": files}, "\n".join(files) or nothing)
     for notice in pulled.notices:
         screen.say(notice)
     return screen.warn(pulled.problem)

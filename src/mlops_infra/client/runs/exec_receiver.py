@@ -12,7 +12,6 @@ import json
 import os
 import stat
 import sys
-import time
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -130,12 +129,7 @@ def _set_mode(name: str, *, is_program: bool) -> None:
         os.chmod(name, mode | 0o111 if is_program else mode & ~0o111)
 
 
-def _time_of(name: str) -> int:
-    """Returns a time that only a later change of the file exceeds."""
-    return max(time.time_ns(), os.lstat(name).st_mtime_ns if os.path.lexists(name) else 0)
-
-
-def _commit(request: dict[str, Any], staged: dict[str, str]) -> dict[str, Any]:
+def _commit(request: dict[str, Any], staged: dict[str, str]) -> dict[str, list[str]]:
     """Changes the project, unless a file is no longer as expected, or something is in the way."""
     writes, deletions = request["writes"], request["deletions"]
     damaged = [name for name, path in staged.items() if mark_at(name, path) != writes[name]["mark"]]
@@ -152,11 +146,10 @@ def _commit(request: dict[str, Any], staged: dict[str, str]) -> dict[str, Any]:
         _put_in_place(name, path)
     for name, is_program in request["programs"].items():
         _set_mode(name, is_program=is_program)
-    times = {name: _time_of(name) for name in (*request["programs"], *deletions)}
-    return {"changing": [], "obstacles": [], "times": times}
+    return {"changing": [], "obstacles": []}
 
 
-def _apply(request: dict[str, Any], requests: IO[bytes]) -> dict[str, Any]:
+def _apply(request: dict[str, Any], requests: IO[bytes]) -> dict[str, list[str]]:
     """Receives all files before it replaces any, so that an interrupted transfer changes nothing."""
     import fcntl  # Windows lacks it, and imports this module.
 

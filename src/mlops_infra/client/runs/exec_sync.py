@@ -58,8 +58,6 @@ class Record:
     """The files that a notice has named as left out."""
     history: dict[str, list[str]] = field(default_factory=dict)
     """All marks that a changed file has had in `common`, was about to get, or was about to lose in the notebook."""
-    times: dict[str, int] = field(default_factory=dict)
-    """When the notebook got a changed file's last version, in nanoseconds of its clock."""
     from_notebook: list[str] = field(default_factory=list)
     """The changed files whose last version has come from a pull instead."""
     pod_started: int = 0
@@ -209,14 +207,13 @@ def _send(
     for name, version in changes.items():
         if name not in plan.writes and record.is_newly_pulled(name, version.mark, pulled):
             record.from_notebook.append(name)
-        record.times.pop(name, None)
         marks = [*record.history.get(name, ()), record.common.get(name, _NOTHING).mark, version.mark]
         if name in plan.writes:
             marks.append(there[name])
         record.history[name] = list(dict.fromkeys(marks))
     record.pod_started = 0
     record.save(id_, tree.root)
-    record.times |= _transfer(tree.files, changes, plan, receiver, say)
+    _transfer(tree.files, changes, plan, receiver, say)
     for name, version in changes.items():
         if version.mark == ABSENT:
             del record.common[name]
@@ -235,8 +232,7 @@ def _send(
 
 def _transfer(
     files: Files, changes: Mapping[str, Version], plan: _Plan, receiver: Receiver, say: Callable[[str], None]
-) -> dict[str, int]:
-    """Returns the notebook's time for each file."""
+) -> None:
     writes = {
         name: {
             "expected": mark,
@@ -259,7 +255,6 @@ def _transfer(
     if answer["changing"]:
         files.forget()
         raise _changing_error(answer["changing"])
-    return dict(answer["times"])
 
 
 def _chunks(files: Files, name: str) -> Iterator[bytes]:

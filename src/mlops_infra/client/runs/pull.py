@@ -27,7 +27,6 @@ from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.formats import NewerFormatError
 from mlops_infra.pod.contract.recipe import Recipe
-from mlops_infra.pod.snapshots.generations import attempt_of
 from mlops_infra.pod.snapshots.packs import (
     SMALL,
     PackError,
@@ -96,7 +95,8 @@ def pull(
         loss = f"these files are damaged or missing in the store: {some_of(sorted(transfer.damaged))}"
     notices = transfer.kept.notices()
     if transfer.newer_here:
-        notices = [*notices, f"kept, because your version is newer than the saved one: {some_of(transfer.newer_here)}"]
+        newer = some_of(transfer.newer_here)
+        notices = [*notices, f"not fetched, because you have changed or deleted them since (--overwrite): {newer}"]
     return Pulled(files, notices, unsaved_error(run, notes, loss))
 
 
@@ -154,8 +154,10 @@ class _Transfer:
         new = {name: _mark(name, self.staged / name) for name, entry in self._wanted().items() if entry.kind != FOLDER}
         sides = self._sides_of_changes(new)
         self.newer_here = sorted(name for name, side in sides.items() if side is Changed.HERE)
-        for name in self.newer_here:
-            del new[name], self.entries[name]
+        # SQLite would apply a saved journal to the newer database.
+        for name in (file + ending for file in self.newer_here for ending in ("", *JOURNALS)):
+            for by_name in (new, sides, self.entries):
+                by_name.pop(name, None)
         names = sorted(name for name, entry in self.entries.items() if entry.kind != FOLDER)
         journals = _stale_journals(self.entries, self.staged, self.folder)
         own = [name for name in journals if not name.endswith("-shm") and (self.folder / name).stat().st_size]
@@ -185,7 +187,6 @@ class _Transfer:
         if not (record := self._exec_record):
             return {}
         pulled = _read_marks(self.kept)
-        pod_time = attempt_of(self.kept.generation) * 10**9
         sides = {}
         for name, saved in new.items():
             entry = self.entries[name]
@@ -195,9 +196,7 @@ class _Transfer:
                 continue
             local = _mark(name, path) if os.path.lexists(path) else ABSENT
             if local != saved:
-                sides[name] = side_of_change(
-                    record, name, local=local, saved=saved, pulled=pulled, saved_time=entry.mtime_ns, pod_time=pod_time
-                )
+                sides[name] = side_of_change(record, name, local=local, saved=saved, pulled=pulled)
         # What exec has never changed may still be what the notebook has got, with other line ends.
         return {name: side for name, side in sides.items() if side is not Changed.BOTH or name in record.history}
 

@@ -18,24 +18,15 @@ class Changed(Enum):
     BOTH = auto()
 
 
-def side_of_change(
-    record: Record, name: str, *, local: str, saved: str, pulled: Collection[str], saved_time: int, pod_time: int
-) -> Changed:
-    """Compares the marks of the local and the saved file, which differ.
-
-    `saved_time` is when the saved file was written, and `pod_time` when its pod was created, both in nanoseconds.
-    """
+def side_of_change(record: Record, name: str, *, local: str, saved: str, pulled: Collection[str]) -> Changed:
+    """Compares the marks of the local and the saved file, which differ."""
     common = record.common[name].mark if name in record.common else ABSENT
     if record.is_newly_pulled(name, local, pulled):
         return Changed.THERE
-    if saved == common:
+    if saved == common or saved in record.history.get(name, ()):
         return Changed.HERE
-    # Only a change after the transfer builds on it. A later pod may have started without the file.
-    sent_time = record.times.get(name)
-    is_after_exec = sent_time is not None and pod_time <= sent_time < saved_time
-    if saved in record.history.get(name, ()) and not is_after_exec:
-        return Changed.HERE
-    if local == common and (is_after_exec or name not in record.history or name in record.from_notebook):
+    # A change in the notebook need not build on what exec has sent: an open tab may have saved its older text.
+    if local == common and (name not in record.history or name in record.from_notebook):
         return Changed.THERE
     if local == ABSENT:
         return Changed.THERE  # Nothing is lost.
