@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from local_replica import SOURCE, environment, free_port, model_server, process, until
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
+from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
 from mlops_infra.pod.inference.model_calls import Request
 from mlops_infra.pod.inference.model_memory import MemoryLimits, memory_for
 from mlops_infra.pod.serving.progress import ModelProgress
@@ -38,6 +39,13 @@ NESTED = {
     "any": [1, "a", [1]],
 }
 TENSOR, PICTURE = [[[1, 2], [3, 4]]], "/9j/AAA="
+CHANGED = {
+    "columns": ['"false"', "3.7", "+01:00", "1700000000"],
+    "tensor": ["1.7"],
+}
+"""What is in the requests that only a renewed version answers as MLflow does."""
+LENIENT = {LENIENT_INPUTS: "1"}
+V2 = "/v2/models/m/infer"
 MESSAGES = [{"role": "user", "content": "hi"}]
 OTHERS = {
     "tensor": [
@@ -58,7 +66,9 @@ OTHERS = {
 
 @pytest.fixture(scope="module")
 def python():
-    return environment("models", ("mlflow-skinny==3.18.0", *SERVER_PACKAGES, "pyarrow", "scipy"))
+    return environment(
+        "models", ("mlflow-skinny==3.18.0", *SERVER_PACKAGES, "pyarrow", "scipy", "scikit-learn", "skops")
+    )
 
 
 @pytest.fixture(scope="module")
@@ -118,13 +128,19 @@ def test_whatever_mlflows_server_accepts_gets_the_same_answer(python, models, na
     their_port, accepted = free_port(), 0
     command = [python, "-m", "uvicorn", "--no-access-log", "--port", their_port, "mlflow.pyfunc.scoring_server.app:app"]
     env = os.environ | {"__pyfunc_model_path__": str(models / name)}
-    with process(command, their_port, env=env, cwd=models), model_server(python, models / name) as (_, port):
+    with (
+        process(command, their_port, env=env, cwd=models),
+        model_server(python, models / name) as (_, port),
+        model_server(python, models / name, variables=LENIENT) as (_, renewed),
+    ):
         for body, kind in requests_for(name, models):
             with asking(their_port, body, kind=kind) as connection:
                 theirs = answer_on(connection, parse_constant=lambda _: None)
             if theirs[0] == 200:
                 accepted += 1
-                assert call(port, body, kind=kind) == theirs, body
+                assert call(renewed, body, kind=kind) == theirs, body
+                if not any(text in json.dumps(body, default=str) for text in CHANGED.get(name, ())):
+                    assert call(port, body, kind=kind) == theirs, body
         assert call(port, None, "/version") == call(their_port, None, "/version")
         assert call(port, None, "/v2/models/m")[0] == 200
     assert accepted >= {"columns": 400, "nested": 100}.get(name, 1)
@@ -179,6 +195,183 @@ def test_v2_takes_columns_of_arrays_and_of_objects(python, models):
 def test_v2_refuses_what_numpy_would_change(columns):
     wrong = [("boolean", "BOOL", ["false", True]), ("long", "INT64", [3.7, 1]), ("long", "WORDS", [1, 2])]
     assert [infer(columns, *mistake) for mistake in wrong] == [400] * 3
+
+
+def answers_in_all_formats(port, column, values):
+    """Yields each status, with the values that the model has got for a column, or else with the error."""
+    rows = [{"id": 1, column: value} for value in values]
+    requests = [(body,) for body in list(formats_of(rows))[:-1]]
+    texts = [value if value is None else str(value) for value in values]
+    requests.append(
+        ("".join([f"id,{column}\n", *(f"1,{text or ''}\n" for text in texts)]).encode(), "/invocations", CSV)
+    )
+    for request in requests:
+        status, answer = call(port, *request)
+        yield status, answer.get("error") or [row[column] for row in answer["predictions"]]
+    status, answer = call(port, tensors_of(id=("INT64", [1] * len(values)), **{column: ("BYTES", texts)}), V2)
+    yield status, answer.get("error") or answer["outputs"][1]["data"]
+
+
+def tensors_of(**columns):
+    inputs = [
+        {"name": name, "datatype": datatype, "shape": [len(data)], "data": data}
+        for name, (datatype, data) in columns.items()
+    ]
+    return {"inputs": inputs}
+
+
+TEN = "2024-02-28T10:00:00"
+
+
+@pytest.mark.parametrize(
+    ("column", "values", "expected"),
+    [
+        ("boolean", ["false", "False", "0", "no", 0, False, "TRUE", "yes", 1], [False] * 6 + [True] * 3),
+        ("integer", [40.0, "4", -(2**31)], [40, 4, -(2**31)]),
+        ("long", [2**60 + 1, 0], [2**60 + 1, 0]),
+        ("datetime", [f"{TEN}.000Z", "2024-02-28T11:30:00+01:30", "2024-02-28 05:00-0500", TEN], [TEN] * 4),
+        ("datetime", [TEN, f"{TEN}.25", f"{TEN}.123456789Z"], [TEN, f"{TEN}.250000", f"{TEN}.123456789"]),
+        ("datetime", ["2024-02-28", "20240228T100000Z"], ["2024-02-28T00:00:00", TEN]),
+    ],
+)
+def test_values_mean_the_same_in_every_format(columns, column, values, expected):
+    assert list(answers_in_all_formats(columns, column, values)) == [(200, expected)] * 8
+
+
+def test_a_gap_stays_one_beside_converted_values(columns):
+    # In an answer of /v2, booleans with gaps are texts of JSON.
+    expected = [*[(200, [False, None])] * 7, (200, ["false", None])]
+    assert list(answers_in_all_formats(columns, "boolean", ["no", None])) == expected
+    for status, values in answers_in_all_formats(columns, "datetime", [f"{TEN}Z", None]):
+        assert status == 200 and values[0] == TEN and values[1] in (None, "NaT")
+
+
+@pytest.mark.parametrize(
+    ("column", "value", "remedy"),
+    [
+        ("integer", 3.7, "Round it"),
+        ("long", "3.7", "Round it"),
+        ("integer", 2**31 + 5, "wider type"),
+        ("long", 2**63 + 5, "wider type"),
+        ("long", "many", "Send a whole number"),
+        ("boolean", "maybe", "Send true or false"),
+        ("boolean", 7, "Send true or false"),
+        ("datetime", 1700000000, "ISO 8601"),
+        ("datetime", "03/04/2024", "ISO 8601"),
+        ("datetime", "9999-12-31", "years"),
+    ],
+)
+def test_a_value_that_would_change_is_refused_with_its_column_and_is_not_shown(columns, column, value, remedy):
+    for status, error in answers_in_all_formats(columns, column, [value]):
+        assert status == 400 and f"column '{column}'" in error and remedy in error and str(value) not in error
+
+
+def test_parquet_is_converted_too(columns, models):
+    row = {"id": 1, "boolean": False, "integer": 40, "datetime": TEN}
+    assert call(columns, (models / "loose.parquet").read_bytes(), kind=PARQUET) == (200, {"predictions": [row]})
+    assert "column 'integer'" in call(columns, (models / "fraction.parquet").read_bytes(), kind=PARQUET)[1]["error"]
+
+
+def test_tensors_are_converted_too(python, models):
+    with model_server(python, models / "flags") as (_, port):
+        rows = [{"on": "false", "count": 40.0}]
+        for body in ({"dataframe_records": rows}, {"instances": rows}, {"inputs": {"on": ["no"], "count": [40.0]}}):
+            assert call(port, body) == (200, {"predictions": {"on": [False], "count": [40]}}), body
+        assert "input 'on'" in call(port, {"inputs": {"on": [None], "count": [1]}})[1]["error"]
+        assert "input 'count'" in call(port, tensors_of(on=("BOOL", [True]), count=("INT64", [2**31])), V2)[1]["error"]
+    with model_server(python, models / "tensor") as (_, port):
+        for key in ("inputs", "instances"):
+            assert call(port, {key: [[[1.0, "2"], [3, 4]]]}) == (200, {"predictions": TENSOR})
+            assert [call(port, {key: [[[wrong, 2], [3, 4]]]})[0] for wrong in (1.7, 256, -1.0)] == [400] * 3
+
+
+def test_nested_and_unnamed_columns_are_converted_too(python, models):
+    row = {"flags": ["false", True], "times": [f"{TEN}Z"], "items": [{"on": "no", "count": 2.0}], "map": {"k": "0"}}
+    expected = {"flags": [False, True], "times": [TEN], "items": [{"on": False, "count": 2}], "map": {"k": False}}
+    with model_server(python, models / "deep") as (_, port):
+        assert call(port, {"dataframe_records": [row]}) == (200, {"predictions": [expected]})
+        texts = tensors_of(**{name: ("BYTES", [json.dumps(value)]) for name, value in row.items()})
+        assert call(port, texts, V2)[1]["outputs"][0]["data"] == ["[false, true]"]
+        body = {"dataframe_records": [row | {"items": [{"on": True, "count": 2.5}]}]}
+        assert "column 'items'.'count'" in call(port, body)[1]["error"]
+        assert "column 'flags'" in call(port, {"inputs": row | {"flags": [True, None]}})[1]["error"]
+    with model_server(python, models / "unnamed") as (_, port):
+        assert call(port, {"dataframe_split": {"data": [["no", 2.0]]}})[1] == {"predictions": [{"0": False, "1": 2}]}
+        assert call(port, b"a,b\nno,2.0\n", kind=CSV)[1] == {"predictions": [{"a": False, "b": 2}]}
+        assert "column 1" in call(port, {"dataframe_records": [[True, 2.5]]})[1]["error"]
+
+
+def test_unknown_parameters_and_outputs_are_refused(columns):
+    body = {"inputs": {"id": [1]}}
+    tensors = tensors_of(id=("INT64", [1]), long=("INT64", [2]))
+    for request, name in [
+        ((body | {"params": {"shw": True}},), "'shw'"),
+        ((body | {"params": {"predict_method": "predict_proba"}},), "predict_proba"),
+        ((body | {"parameters": {"show": True}},), "`params`"),
+        ((tensors | {"parameters": {"shw": True}}, V2), "'shw'"),
+        ((tensors | {"outputs": [{"name": "predict_proba"}]}, V2), "'predict_proba'"),
+    ]:
+        status, answer = call(columns, *request)
+        assert status == 400 and name in answer["error"], request
+    assert call(columns, body | {"params": {"show": "false"}})[1] == {"predictions": [{"id": 1}]}
+    chosen = tensors | {"outputs": [{"name": "long"}], "parameters": {"content_type": "pd"}}
+    assert [output["data"] for output in call(columns, chosen, V2)[1]["outputs"]] == [[2]]
+
+
+def customer(debt, method=None, **changes):
+    body = {"dataframe_records": [{"debt": debt, "children": 1, "owns": True, "since": TEN} | changes]}
+    return body | {"params": {"predict_method": method}} if method else body
+
+
+def customer_in_v2(*outputs):
+    tensors = tensors_of(debt=("FP64", [21]), children=("INT64", [1]), owns=("BOOL", [True]), since=("BYTES", [TEN]))
+    return tensors | {"outputs": [{"name": name} for name in outputs]}
+
+
+@pytest.mark.parametrize("name", ["classifier", "scorer"])
+def test_a_classifier_gives_probabilities_with_its_classes(python, models, name):
+    expected = pytest.approx(json.loads((models / "expected.json").read_text())[21])
+    with model_server(python, models / name) as (_, port):
+        assert call(port, customer(21, "predict_proba"))[1] == {"predictions": [expected], "classes": ["No", "Yes"]}
+        assert call(port, customer(21, "predict"))[1] == {"predictions": ["Yes"]}
+        assert call(port, customer(21))[1] == {"predictions": ["Yes" if name == "classifier" else expected]}
+        outputs = call(port, customer_in_v2("predict_proba", "classes", "predict"), V2)[1]["outputs"]
+        assert [output["data"] for output in outputs] == [expected, ["No", "Yes"], ["Yes"]]
+        by_parameter = customer_in_v2() | {"parameters": {"predict_method": "predict_proba"}}
+        assert call(port, by_parameter, V2)[1]["outputs"] == outputs[:1]
+        described = [output["name"] for output in call(port, None, "/v2/models/m")[1]["outputs"]]
+        assert described == ["output-0", "predict_proba", "classes"]
+        assert call(port, customer_in_v2(*described), V2)[0] == 200
+        without_columns = {"dataframe_records": [{"debt": 21}], "params": {"predict_method": "predict_proba"}}
+        assert "missing inputs" in call(port, without_columns)[1]["error"]
+        assert [call(port, customer(21, "fit"))[0], call(port, customer_in_v2("fit"), V2)[0]] == [400, 400]
+
+
+def test_a_batch_keeps_labels_and_probabilities_apart(python, models):
+    bodies = [customer(debt, method) for debt in (19, 20, 21) for method in (None, "predict_proba", "predict")]
+    script = (
+        "import json, sys\n"
+        "from mlops_infra.pod.contract.order import ServedModel\n"
+        "from mlops_infra.pod.inference.model_predictor import Request, answer_all, load\n"
+        "load(ServedModel(name='m', version='1', port=1, batch=16))\n"
+        "requests = [Request(json.dumps(body).encode()) for body in json.load(sys.stdin)]\n"
+        "print(json.dumps([json.loads(answer.body)['predictions'][0] for answer in answer_all(requests)]))"
+    )
+    env = os.environ | {"PYTHONPATH": str(SOURCE)}
+    said = subprocess.check_output(
+        [python, "-c", script], cwd=models / "classifier", env=env, input=json.dumps(bodies), text=True
+    )
+    expected = json.loads((models / "expected.json").read_text())
+    answers = json.loads(said)
+    assert answers[0::3] == answers[2::3] == ["No", "No", "Yes"]
+    assert answers[1::3] == [pytest.approx(row) for row in expected[19:22]]
+
+
+def test_a_renewed_version_still_ignores_what_it_has_ignored(python, models):
+    with model_server(python, models / "classifier", variables=LENIENT) as (_, port):
+        assert call(port, customer(21, "predict_proba", children=3.7)) == (200, {"predictions": ["Yes"]})
+        asked = customer_in_v2("predict_proba") | {"parameters": {"other": 1}}
+        assert [(each["name"], each["data"]) for each in call(port, asked, V2)[1]["outputs"]] == [("output-0", ["Yes"])]
 
 
 def test_mistakes_of_callers_get_4xx(columns):

@@ -16,6 +16,8 @@ from stand_in_platform import SETTINGS
 from mlops_infra import __version__
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.serving import kept_options, renewal
+from mlops_infra.client.serving.renewed_template import renewed_template
+from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
 from mlops_infra.pod.contract.order import Identity, Order
 from mlops_infra.pod.contract.programs_release import PROGRAMS, RELEASE, has_older_programs
 from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Recipe, StoredClient, Timetable
@@ -73,6 +75,22 @@ def test_an_endpoint_keeps_all_but_its_programs(platform, client, serve, capsys,
     assert arguments[0] == "1/versions/a1.tar.gz" and len(arguments[-1]) == 64
     assert release == "0.3" or arguments == old["spec"]["initContainers"][0]["command"][3:]
     assert mlops(["renew", "wine"]) == 0 and capsys.readouterr().out.endswith("wine: current\n")
+
+
+def test_only_a_model_that_had_lenient_conversions_has_them_after_renewals(platform, serve):
+    def renewed(deployment):
+        template = renewed_template(platform.session(), deployment, print)
+        return deployment | {"spec": {"template": template}}
+
+    def variables(deployment):
+        return deployment["spec"]["template"]["spec"]["containers"][0]["env"]
+
+    lenient = {"name": LENIENT_INPUTS, "value": "1"}
+    deployment = serve("0.4")
+    assert lenient in variables(renewed(deployment))
+    assert variables(renewed(renewed(deployment))).count(lenient) == 1
+    deployment["spec"]["template"]["metadata"]["labels"][PROGRAMS] = "0.6.0"
+    assert lenient not in variables(renewed(deployment))
 
 
 def test_without_room_it_is_undone_unless_it_may_pause(platform, client, serve, monkeypatch, capsys):

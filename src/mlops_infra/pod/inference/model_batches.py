@@ -25,7 +25,7 @@ def form_of(call: Call, *, has_nested_columns: bool) -> Hashable | None:
     if has_nested_columns and not isinstance(call.data, pd.DataFrame | list):
         return None  # MLflow takes all of such an input as one row.
     form = _form(call.data)
-    return form and (form, json.dumps(call.params, sort_keys=True))
+    return form and (form, call.methods, json.dumps(call.params, sort_keys=True))
 
 
 def _form(data: Any) -> Hashable | None:

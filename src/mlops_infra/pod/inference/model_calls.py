@@ -42,6 +42,8 @@ class Call:
     data: Any
     params: Json | None
     encode: Callable[[Any], str]
+    methods: tuple[str, ...] = ()
+    """Those to call in place of `predict`. Then `encode` gets their results by name."""
 
 
 def as_valid_json(text: str) -> str:

@@ -1,4 +1,4 @@
-"""MLflow's protocol at `/invocations`. MLflow's own code reads the requests and writes the answers."""
+"""MLflow's protocol at `/invocations`. MLflow's own code reads the requests, after our conversions, and answers."""
 
 from __future__ import annotations
 
@@ -9,10 +9,18 @@ from io import StringIO
 from typing import Any
 
 import numpy as np
+import pandas as pd
 from mlflow.pyfunc import scoring_server
+from mlflow.types import Schema
+from mlflow.utils.proto_json_utils import cast_df_types_according_to_schema
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.inference.model_calls import Call, RefusedError, Request
+from mlops_infra.pod.inference.model_methods import METHOD, PROBABILITIES, Methods
+from mlops_infra.pod.inference.model_values import InputTypes
+
+_TABLES = {"dataframe_records", "dataframe_split"}
+_TENSORS = {"inputs", "instances"}
 
 
 class _Recorder:
@@ -34,39 +42,91 @@ def _is_from_type_hint(metadata: Any) -> bool:
 
 
 class Invocations:
-    def __init__(self, metadata: Any) -> None:
+    def __init__(self, metadata: Any, methods: Methods, *, is_strict: bool) -> None:
         self._metadata, self._schema = metadata, metadata.get_input_schema()
+        self._methods = methods
+        self._is_strict = is_strict
         columns = self._schema.inputs if self._schema and not _is_from_type_hint(metadata) else []
         self._binary = [column.name for column in columns if getattr(column.type, "name", "") == "binary"]
         is_one_tensor = len(columns) == 1 and self._schema.is_tensor_spec() and not self._schema.has_input_names()
         self._array_type = columns[0].type if is_one_tensor else None
+        self._converts = is_strict and bool(columns)
+        self._types = InputTypes(self._schema if self._converts else None)
 
     def read(self, request: Request) -> Call:
         """Raises RefusedError, or whatever MLflow raises for a wrong request."""
-        if (array := self._plain_array(request)) is not None:
-            return Call(array, None, _predictions)
+        media_type, *options = map(str.strip, request.content_type.split(";"))
+        if "parquet" in media_type:
+            return self._call(request.body, request.content_type, is_table=True)
+        # Earlier releases of MLflow take only text.
+        text = request.body.decode(json.detect_encoding(request.body))
+        if any(option.lower() != "charset=utf-8" for option in options):
+            raise RefusedError(415, "The content type may have no parameter but charset=utf-8.")
+        if media_type == "text/csv" and self._converts and not self._schema.is_tensor_spec():
+            return Call(self._decoded(self._table_in_csv(text), is_csv=True), None, _predictions)
+        if media_type == "application/json" and isinstance(asked := json.loads(text), dict):
+            del text
+            return self._call_in_json(asked)
+        return self._call(text, media_type, is_table=False)
+
+    def _call_in_json(self, asked: Json) -> Call:
+        if self._array_type is not None:
+            # MLflow's way takes longer than a row's share of a batch.
+            match asked:
+                case {"inputs": [list(), *_] as rows, **others} if not others:
+                    return Call(self._types.array_of(rows, self._array_type), None, _predictions)
+        if self._is_strict and asked.keys() & (_TABLES | _TENSORS) and (METHOD in asked or asked.get("parameters")):
+            raise RefusedError(400, "/invocations reads parameters only in `params`. Send them there.")
+        for key in asked.keys() & _TENSORS:
+            asked[key] = self._types.convert(asked[key])
+        return self._call(asked, "application/json", is_table=bool(asked.keys() & _TABLES))
+
+    def _call(self, body: bytes | str | Json, content_type: str, *, is_table: bool) -> Call:
         recorder = _Recorder(self._metadata)
-        body: bytes | str = request.body
-        if "parquet" not in request.content_type:
-            # Earlier releases of MLflow take only text.
-            body = request.body.decode(json.detect_encoding(request.body))
-        trial = scoring_server.invocations(body, request.content_type, recorder, self._schema)
+        converts_table = is_table and self._converts
+        # Without a schema MLflow leaves the values of a table as they are.
+        trial = scoring_server.invocations(body, content_type, recorder, None if converts_table else self._schema)
         if trial.status != 200:
             raise RefusedError(trial.status, trial.response)
         data = recorder.data
-        if self._binary and "parquet" not in request.content_type:
-            data = self._decoded(data, is_csv="csv" in request.content_type)
+        if converts_table:
+            self._types.convert_table(data)
+        if converts_table and isinstance(body, dict):
+            data = self._cast(data)
+        if self._binary and not isinstance(body, bytes):
+            data = self._decoded(data, is_csv="csv" in content_type)
+        params, method = self._methods.read_params(recorder.params)
+        if method:
+            return Call(data, params, self._predictions_of_method, (method,))
         # The answers to chat requests are not wrapped in an object with `predictions`.
-        return Call(data, recorder.params, _unwrapped if trial.response == "0" else _predictions)
+        return Call(data, params, _unwrapped if trial.response == "0" else _predictions)
 
-    def _plain_array(self, request: Request) -> Any:
-        """Reads the usual request to a model of one array. MLflow's way takes longer than a row's share of a batch."""
-        if self._array_type is None or request.content_type != "application/json":
-            return None
-        match json.loads(request.body):
-            case {"inputs": [list(), *_] as rows, **others} if not others:
-                return np.array(rows, self._array_type)
-        return None
+    def _cast(self, table: Any) -> Any:
+        """Lets MLflow cast the columns that do not have their type yet. It takes long for each."""
+        schema = self._schema
+        if schema.has_input_names() and not schema.is_tensor_spec():
+            dtypes = dict(zip(table.columns, table.dtypes, strict=True))
+            pending = [spec for spec in schema.inputs if spec.name in dtypes and not _has_type(spec, dtypes[spec.name])]
+            if not pending:
+                return table
+            schema = Schema(pending)
+        return cast_df_types_according_to_schema(table, schema)
+
+    def _table_in_csv(self, text: str) -> Any:
+        """MLflow's way cannot read times, and lets whole numbers overflow."""
+        dtypes = {}
+        for name, dtype in zip(self._schema.input_names(), map(np.dtype, self._schema.pandas_types()), strict=True):
+            if dtype.kind not in "bi":
+                dtypes[name] = object if dtype.kind == "M" else dtype
+        table = pd.read_csv(StringIO(text), dtype=dtypes)
+        self._types.convert_table(table)
+        return table
+
+    def _predictions_of_method(self, results: Json) -> str:
+        if PROBABILITIES in results:
+            answer = {"predictions": np.asarray(results[PROBABILITIES]).tolist(), "classes": self._methods.classes}
+            return json.dumps(answer, default=str)
+        return _predictions(*results.values())
 
     def _decoded(self, data: Any, *, is_csv: bool) -> Any:
         """Returns the data with bytes in place of base64. MLflow does that only for its two formats of tables."""
@@ -80,6 +140,10 @@ class Invocations:
         if isinstance(data, np.ndarray | bytes):
             return _bytes_of(data)
         return data
+
+
+def _has_type(spec: Any, dtype: Any) -> bool:
+    return hasattr(spec.type, "to_numpy") and dtype.kind in "bifM" and dtype == spec.type.to_numpy()
 
 
 def _bytes_of(value: Any) -> Any:

@@ -23,11 +23,13 @@ from typing import Any
 import mlflow.pyfunc
 
 from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
 from mlops_infra.pod.contract.names import BATCH_HINT
 from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference import model_batches
 from mlops_infra.pod.inference.model_calls import Answer, Call, RefusedError, Request, as_valid_json
 from mlops_infra.pod.inference.model_invocations import Invocations
+from mlops_infra.pod.inference.model_methods import Methods
 from mlops_infra.pod.inference.model_v2 import OpenInference
 
 _LOG = logging.getLogger("mlops")
@@ -56,9 +58,10 @@ class Loaded:
 class Predictor:
     """It makes one prediction at a time, because models need not be thread-safe."""
 
-    def __init__(self, served: ServedModel, model: Any) -> None:
-        self._model = model
-        self._invocations, self.v2 = Invocations(model.metadata), OpenInference(served, model.metadata)
+    def __init__(self, served: ServedModel, model: Any, *, is_strict: bool) -> None:
+        self._methods = Methods(model, is_strict=is_strict)
+        self._invocations = Invocations(model.metadata, self._methods, is_strict=is_strict)
+        self.v2 = OpenInference(served, model.metadata, self._methods, is_strict=is_strict)
         columns = getattr(model.metadata.get_input_schema(), "inputs", [])
         is_nested = any(not hasattr(column.type, "name") for column in columns)
         self._form_of = partial(model_batches.form_of, has_nested_columns=is_nested)
@@ -97,7 +100,7 @@ class Predictor:
 
     def _parts(self, calls: Sequence[Call]) -> list[Any]:
         inputs = [call.data for call in calls]
-        result = self._model.predict(model_batches.joined(inputs), params=calls[0].params)
+        result = self._methods.predict(calls[0], model_batches.joined(inputs))
         return model_batches.split(result, list(map(model_batches.rows_in, inputs)))
 
     def _keeps_rows(self, call: Call) -> bool:
@@ -138,7 +141,7 @@ class Predictor:
 
     def _predict(self, call: Call) -> Answer:
         try:
-            result = self._model.predict(call.data, params=call.params)
+            result = self._methods.predict(call, call.data)
         except (Exception, SystemExit) as error:
             if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE" or "enforce schema" in str(error):
                 return Answer.error(400, f"{type(error).__name__}: {error}")
@@ -149,6 +152,8 @@ class Predictor:
 def _encoded(call: Call, result: Any) -> Answer:
     try:
         return Answer(200, as_valid_json(call.encode(result)).encode())
+    except RefusedError as error:
+        return error.answer
     except Exception as error:
         return _failure(error)
 
@@ -186,7 +191,8 @@ def load(served: ServedModel) -> Loaded:
     os.environ["_MLFLOW_IS_IN_SERVING_ENVIRONMENT"] = "true"
     config = os.environ.get("SERVING_MODEL_CONFIG")
     model = mlflow.pyfunc.load_model(".", model_config=json.loads(config)) if config else mlflow.pyfunc.load_model(".")
-    predictor, seconds = Predictor(served, model), 0.0
+    predictor = Predictor(served, model, is_strict=os.environ.get(LENIENT_INPUTS) != "1")
+    seconds = 0.0
     _loaded.append(predictor)
     if _EXAMPLE.exists():
         example = Request(_EXAMPLE.read_bytes())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from datetime import date
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -13,26 +14,36 @@ from mlflow.utils.proto_json_utils import NumpyEncoder
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.order import ServedModel
-from mlops_infra.pod.inference.model_calls import Call, Request
+from mlops_infra.pod.inference.model_calls import Call, RefusedError, Request
+from mlops_infra.pod.inference.model_methods import LABELS, PROBABILITIES, Methods, listed
+from mlops_infra.pod.inference.model_values import InputTypes
 
 _TYPES = {"BOOL": "bool", "BYTES": "object", **{f"FP{bits}": f"float{bits}" for bits in (16, 32, 64)}}
 _TYPES |= {f"{kind.upper()}{bits}": f"{kind}{bits}" for kind in ("int", "uint") for bits in (8, 16, 32, 64)}
 _DATATYPES = {own: name for name, own in _TYPES.items()}
 _OF_COLUMNS = {"boolean": "BOOL", "integer": "INT32", "long": "INT64", "float": "FP32", "double": "FP64"}
+_OF_CLIENTS = {"content_type", "headers", "binary_data_output", "priority", "timeout"}
+"""The parameters that the clients of MLServer and Triton add. They do not change a prediction."""
+_CLASSES = "classes"
 
 
 class OpenInference:
-    def __init__(self, served: ServedModel, metadata: Any) -> None:
+    def __init__(self, served: ServedModel, metadata: Any, methods: Methods, *, is_strict: bool) -> None:
         self._served, self._metadata, self._schema = served, metadata, metadata.get_input_schema()
-        self._params = {param.name for param in getattr(metadata.get_params_schema(), "params", ())}
+        self._methods = methods
+        self._is_strict = is_strict
+        self._types = InputTypes(self._schema if is_strict else None)
 
     def description(self) -> Json:
         inputs, outputs = _described(self._schema, "input"), _described(self._metadata.get_output_schema(), "output")
+        if classes := self._methods.classes:
+            outputs.append({"name": PROBABILITIES, "datatype": "FP64", "shape": [-1, len(classes)]})
+            outputs.append({"name": _CLASSES, "datatype": _tensor("", classes)["datatype"], "shape": [len(classes)]})
         names = {"name": self._served.name, "versions": [self._served.version], "platform": "mlflow"}
         return {**names, "inputs": inputs, "outputs": outputs}
 
     def read(self, request: Request) -> Call:
-        """Raises ValueError, or another error of numpy or pandas, for a wrong request."""
+        """Raises RefusedError, ValueError, or another error of numpy or pandas, for a wrong request."""
         asked = json.loads(request.body)
         try:
             arrays = {tensor["name"]: _array(tensor) for tensor in asked["inputs"]}
@@ -40,11 +51,49 @@ class OpenInference:
             arrays = {}
         if not arrays:
             raise ValueError(f"each of `inputs` needs a name, a shape, data, and a datatype of {', '.join(_TYPES)}")
-        params = {name: value for name, value in (asked.get("parameters") or {}).items() if name in self._params}
+        params, method = self._methods.read_params(self._for_the_model(asked.get("parameters") or {}))
         head = {"model_name": self._served.name, "model_version": self._served.version, "id": asked.get("id", "")}
-        return Call(
-            self._input(arrays), params or None, lambda result: json.dumps(head | {"outputs": _outputs(result)})
-        )
+        data = self._input(arrays)
+        if isinstance(data, pd.DataFrame):
+            self._types.convert_table(data)
+        names = _names_of_outputs(asked) if self._is_strict else []
+        if method and not names:
+            names = [method]
+        if not names:
+            return Call(data, params or None, lambda result: json.dumps(head | {"outputs": _outputs(result)}))
+        sources = {name: self._method_for(name, method) for name in names}
+        methods = tuple(sorted(set(sources.values())))
+        return Call(data, params or None, partial(self._chosen_outputs, head, sources), methods)
+
+    def _for_the_model(self, parameters: Json) -> Json:
+        ignored = _OF_CLIENTS if self._is_strict else parameters
+        return {key: value for key, value in parameters.items() if key in self._methods.params or key not in ignored}
+
+    def _method_for(self, output: str, chosen: str) -> str:
+        if self._methods.classes and output in (LABELS, PROBABILITIES):
+            return output
+        if self._methods.classes and output == _CLASSES:
+            return PROBABILITIES
+        return chosen
+
+    def _chosen_outputs(self, head: Json, sources: dict[str, str], results: Json) -> str:
+        outputs = [self._output(name, results[method]) for name, method in sources.items()]
+        return json.dumps(head | {"outputs": outputs})
+
+    def _output(self, name: str, result: Any) -> Json:
+        """Raises RefusedError. Only the result tells which outputs there are, because a signature need not."""
+        if self._methods.classes and name == _CLASSES:
+            return _tensor(name, self._methods.classes)
+        if self._methods.classes and name == PROBABILITIES:
+            return _tensor(name, np.asarray(result, float))
+        columns = {str(key): values for key, values in _named(result).items()}
+        if name in columns:
+            return _tensor(name, columns[name])
+        described = [output["name"] for output in self.description()["outputs"]]
+        if len(columns) == 1 and name in (LABELS, *described[:1]):
+            return _tensor(name, *columns.values())
+        known = [*columns, LABELS, PROBABILITIES, _CLASSES] if self._methods.classes else columns
+        raise RefusedError(400, f"The model has no output {name!r}. Ask for {listed(known)}, or leave out `outputs`.")
 
     def _input(self, arrays: dict[str, Any]) -> Any:
         schema, (first, *others) = self._schema, arrays.values()
@@ -55,7 +104,8 @@ class OpenInference:
             return pd.DataFrame(arrays) if are_columns else arrays
         if schema.is_tensor_spec():
             if not schema.has_input_names():
-                return first.astype(schema.numpy_types()[0], casting="same_kind")
+                return self._types.convert(first).astype(schema.numpy_types()[0], casting="same_kind")
+            arrays = self._types.convert(arrays)
             named = zip(schema.input_names(), schema.numpy_types(), strict=True)
             return {name: arrays[name].astype(kind, casting="same_kind") for name, kind in named}
         kinds = {column.name: _kind_of(column) for column in schema.inputs}
@@ -66,7 +116,17 @@ class OpenInference:
             arrays = dict(zip(schema.input_names(), first.T, strict=True))
         if not schema.has_input_names():
             kinds = dict(zip(arrays, map(_kind_of, schema.inputs), strict=False))
+        if self._is_strict:
+            # InputTypes reads the times.
+            kinds = {name: kind for name, kind in kinds.items() if kind != "datetime"}
         return pd.DataFrame({name: _column(array, kinds.get(name, "")) for name, array in arrays.items()})
+
+
+def _names_of_outputs(asked: Json) -> list[str]:
+    try:
+        return [str(output["name"]) for output in asked.get("outputs") or ()]
+    except (KeyError, TypeError):
+        raise ValueError("each of `outputs` needs a name") from None
 
 
 def _array(tensor: Json) -> Any:
@@ -107,9 +167,12 @@ def _nested(value: Any) -> Any:
     return json.loads(value) if isinstance(value, str) and value.startswith(("[", "{")) else value
 
 
+def _named(result: Any) -> Any:
+    return result if isinstance(result, dict | pd.DataFrame) else {"output-0": result}
+
+
 def _outputs(result: Any) -> list[Json]:
-    columns = result if isinstance(result, dict | pd.DataFrame) else {"output-0": result}
-    return [_tensor(str(name), values) for name, values in columns.items()]
+    return [_tensor(str(name), values) for name, values in _named(result).items()]
 
 
 def _tensor(name: str, values: Any) -> Json:

@@ -1,0 +1,4 @@
+"""How the model server learns that a version converts its inputs as MLflow does."""
+
+LENIENT_INPUTS = "MLOPS_LENIENT_INPUTS"
+"""The variable of the program's container, with the value 1. ServedModel cannot say it: its text is in the digests."""
