@@ -55,18 +55,15 @@ class Invocations:
 
     def read(self, request: Request) -> Call:
         """Raises RefusedError, or whatever MLflow raises for a wrong request."""
-        media_type, *options = map(str.strip, request.content_type.split(";"))
+        media_type = _media_type(request.content_type)
+        if media_type == "application/json" and isinstance(asked := json.loads(request.body), dict):
+            return self._call_in_json(asked)
         if "parquet" in media_type:
-            return self._call(request.body, request.content_type, is_table=True)
+            return self._call(request.body, media_type, is_table=True)
         # Earlier releases of MLflow take only text.
         text = request.body.decode(json.detect_encoding(request.body))
-        if any(option.lower() != "charset=utf-8" for option in options):
-            raise RefusedError(415, "The content type may have no parameter but charset=utf-8.")
         if media_type == "text/csv" and self._converts and not self._schema.is_tensor_spec():
             return Call(self._decoded(self._table_in_csv(text), is_csv=True), None, _predictions)
-        if media_type == "application/json" and isinstance(asked := json.loads(text), dict):
-            del text
-            return self._call_in_json(asked)
         return self._call(text, media_type, is_table=False)
 
     def _call_in_json(self, asked: Json) -> Call:
@@ -140,6 +137,15 @@ class Invocations:
         if isinstance(data, np.ndarray | bytes):
             return _bytes_of(data)
         return data
+
+
+def _media_type(content_type: str) -> str:
+    if ";" not in content_type:
+        return content_type.strip()
+    media_type, *options = map(str.strip, content_type.split(";"))
+    if any(option.lower() != "charset=utf-8" for option in options):
+        raise RefusedError(415, "The content type has a parameter other than charset=utf-8. Send UTF-8.")
+    return media_type
 
 
 def _has_type(spec: Any, dtype: Any) -> bool:

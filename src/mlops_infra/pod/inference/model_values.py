@@ -16,7 +16,7 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
-from dateutil.parser import isoparse
+from dateutil.parser import isoparse  # type: ignore[import-untyped]
 
 from mlops_infra.pod.inference.model_calls import RefusedError
 
@@ -245,4 +245,5 @@ def _parse_time(text: str) -> datetime:
         return datetime.fromisoformat(text)
     except ValueError:
         # This is slower. Python 3.10 needs it for `Z`, and for most lengths of a fraction.
-        return isoparse(text)
+        moment: datetime = isoparse(text)
+        return moment
