@@ -139,6 +139,7 @@ def local_gateway(program_port, program="http", *, key="key", health="", prefix=
             files=str(folder),
             sockets=str(folder),
             keys=keys,
+            permit=f"{folder}/permit",
             **settings,
         )
         for name, text in gateway.files(told, program, f"127.0.0.1:{port}").items():

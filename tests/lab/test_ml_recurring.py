@@ -46,7 +46,7 @@ CHAIN = """\
     #!/bin/sh
     set -e
     mlops run --cpus 0.1 --gpus 1 --data s3://vision/sales:/data -- python train.py
-    mlops serve models:/shop@champion --replicas 1 --max-replicas 1 --cpus 0.1 --canary 40s
+    mlops serve models:/shop@champion --replicas 1 --max-replicas 1 --cpus 0.1 --canary 40s --allow-different
 """
 TRIAL = """
     import sys, mlflow
@@ -213,9 +213,9 @@ def test_a_schedule_retrains_and_releases_and_a_bad_model_is_rejected_and_report
     assert {json.loads(answer)["predictions"][0] for answer in answers} == {30, 20}
 
     set_data(0)
-    last, _ = next_result()
-    assert last["state"] == "failed" and "is rejected" in ada("logs", last["id"]).stdout
-    assert {json.loads(answer)["predictions"][0] for answer in ada.shell(calls).splitlines()} == {20}
+    last, answers = next_result()
+    assert last["state"] == "failed" and "is rejected: it fails on" in ada("logs", last["id"]).stdout
+    assert {json.loads(answer)["predictions"][0] for answer in (*answers, *ada.shell(calls).splitlines())} == {20}
     wait_for(lambda: webhook.has("MlScheduleFailed", path="/vision", schedule="nightly"), 300, 3)
     assert webhook.alerts("/speech") == []
     assert ada.json("stop", "nightly", "shop", "--yes") == {"nightly": "removed", "shop": "removed"}

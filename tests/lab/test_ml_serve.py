@@ -174,7 +174,8 @@ def test_under_load_no_change_costs_a_request_to_a_good_version(lab, ada, contro
     # nginx closes idle connections when it reloads. wrk counts that as an error, although no request is under way.
     options = "-H 'Connection: close'" if controller == "nginx" else ""
     with steady_load(ada, caller, options) as answers:
-        id_ = release(ada, "bad", "--detach")["id"]
+        # The same version would be refused in the second round, without a canary.
+        id_ = release(ada, "bad", "--detach", f"-eROUND={controller}")["id"]
         old, new = (ada.json("key", "shop", option, "app")["key"] for option in ("--add", "--replace"))
         assert [ada.call("shop", key=key)[0] != 401 for key in (old, new)] == [True, True]
         ada("key", "shop", "--withdraw-old", "app")

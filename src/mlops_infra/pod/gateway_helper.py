@@ -1,7 +1,7 @@
 """The container beside a replica's gateway. No request passes it.
 
-It gives HAProxy the keys, counts its log, and tells the kubelet when the replica is ready, when its program has to
-be restarted, and when it may end.
+It gives HAProxy the keys, counts its log, keeps the sample for the next release, and tells the kubelet when the
+replica is ready, when its program has to be restarted, and when it may end.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from threading import Thread
 
 from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.common.background import repeat_in_background
-from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text
+from mlops_infra.pod.common.metrics import UnavailableError, as_text
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.web import RequestError, request
 from mlops_infra.pod.contract import keys
@@ -28,11 +28,12 @@ from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
 from mlops_infra.pod.contract.names import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT
 from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.node_cache import cache
-from mlops_infra.pod.serving import first_request
+from mlops_infra.pod.serving import first_request, sample
 from mlops_infra.pod.serving.archives import hold_unpacked
 from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.health import Health
 from mlops_infra.pod.serving.progress import EngineProgress, ModelProgress
+from mlops_infra.pod.serving.replay_pages import HelperServer, ReplayPages
 from mlops_infra.pod.serving.request_log import Ended, RequestLog
 
 _LEAVING = 8
@@ -68,6 +69,7 @@ class Helper:
         patience = _PATIENCE_WITH_MODELS if gateway.is_model_server else _PATIENCE_WITH_ENGINES
         self._health = Health(gateway.hang_timeout, patience, self._count_losses)
         self._was_dead = False
+        self.replay = ReplayPages(gateway, lambda: self._ask_for_bytes(sample.COMMAND))
         self._progress: ModelProgress | EngineProgress | None = None
         if gateway.is_model_server:
             self._progress = ModelProgress(gateway.port)
@@ -139,11 +141,14 @@ class Helper:
         return found[1] if found else ""
 
     def _ask(self, command: str) -> str:
+        return self._ask_for_bytes(command).decode()
+
+    def _ask_for_bytes(self, command: str) -> bytes:
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(4)
             connection.connect(str(Path(self._gateway.sockets, ADMIN_SOCKET)))
             connection.sendall(f"{command}\n".encode())
-            with connection.makefile(encoding="utf-8") as answer:
+            with connection.makefile("rb") as answer:
                 return answer.read()
 
     def _change(self, command: str) -> None:
@@ -242,7 +247,8 @@ def main(gateway: Gateway, port: int = METRICS_PORT) -> None:
         cache.hold_view(os.environ["POD"])
     helper, last_problem = Helper(gateway), ""
     repeat_in_background(helper.watch_progress, say, seconds=2, seconds_after_failure=2)
-    MetricsServer(port, helper.page_at).serve_in_background()
+    repeat_in_background(helper.replay.collect, say, seconds=1, seconds_after_failure=10)
+    HelperServer(port, helper.page_at, helper.replay).serve_in_background()
     if not gateway.keys:
         helper.count_forever()
     Thread(target=helper.count_forever, daemon=True).start()

@@ -130,6 +130,33 @@ def test_a_bad_version_changes_nothing(platform, client, env, reason, replaces):
     )
 
 
+@pytest.mark.parametrize("replaces", [False, True])
+@pytest.mark.parametrize("env", [{"STATUS": "500"}, {"STATUS": "404"}, {"MILLISECONDS": "120"}])
+def test_a_version_that_its_answers_have_condemned_is_remembered(platform, client, monkeypatch, env, replaces):
+    def release_again(**options):
+        run = client.serve(["server"], replace(SHOP, replace=replaces, **options), Options(image="debian", env=env))
+        platform.run_pod(run)
+        return client.wait(run)
+
+    good, bad = released(platform, client), release_again()
+    monkeypatch.setattr(replicas, "counts_of", lambda _: Counts(replicas=1))
+    at_night = release_again()
+    assert f"This is version {bad.id} again, which was rejected: " in at_night.reason
+    assert (client.endpoint("shop").version, archives(platform)) == (good.id, [good.id])
+    is_slow = "MILLISECONDS" in env
+    assert at_night.remedy.endswith("--allow-slower" if is_slow else f"--allow-repeat {bad.id}")
+    assert release_again(allow_different=True).state == "failed"
+    assert release_again(**{"allow_slower": True} if is_slow else {"allow_repeat": bad.id}).state == "finished"
+    assert platform.kubernetes[DEPLOYMENT]["metadata"]["annotations"]["mlops/rejected"] == "[]"
+
+
+def test_a_version_that_has_not_started_is_tried_again(platform, client):
+    released(platform, client)
+    for _ in range(2):
+        platform.run_pod(run := client.serve(["server"], SHOP, Options(image="debian", env={"CRASH": "1"})))
+        assert client.wait(run).reason.startswith("The new version is rejected: it has ended with 3")
+
+
 def test_a_first_version_that_fails_leaves_nothing(platform, client):
     assert released(platform, client, CRASH="1").state == "failed"
     assert archives(platform) == endpoint_objects(platform) == []

@@ -144,6 +144,8 @@ class EndpointOptions:
     replace: bool = False
     allow_slower: bool = False
     allow_repeat: str = ""
+    allow_different: bool = False
+    check: str = ""
 
     def __post_init__(self) -> None:
         _check_count("--port", self.port, least=0, most=65535)
@@ -154,8 +156,9 @@ class EndpointOptions:
         _check_count("--max-replicas", self.max_replicas, least=1)
         if self.replicas is not None:
             self.check_max_replicas()
-        for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower"):
+        for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower", "allow_different"):
             check_type(name, getattr(self, name), bool | None, "True or False")
+        check_type("check", self.check, str, "the path of a file, as a string")
         check_type("allow_repeat", self.allow_repeat, str, "the id of a version")
         if self.allow_repeat and not re.fullmatch(r"[0-9a-f]{8}", self.allow_repeat):
             remedy = "Copy the id from `mlops ps`, or from the message that has refused the release."

@@ -48,8 +48,14 @@ def serve(
         "10m", "--hang-timeout", metavar="SPAN", help="Restart a program that hangs, or fails --health, for this long."
     ),
     allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
+    check: str = typer.Option(
+        "", "--check", metavar="FILE", help="Requests as JSON or JSON Lines, which the new version has to answer."
+    ),
+    allow_different: bool = typer.Option(
+        False, "--allow-different", help="Accept a version that answers differently, or refuses earlier requests."
+    ),
     allow_repeat: str = typer.Option(
-        "", "--allow-repeat", metavar="VERSION", help="Release it even if it equals this served or rolled back version."
+        "", "--allow-repeat", metavar="VERSION", help="Release this served, rolled back or rejected version again."
     ),
     replace: bool = typer.Option(False, "--replace", help="Stop the old version first, with downtime and no canary."),
     keep: bool = typer.Option(False, "--keep", help="Reuse the endpoint's options, except those given here."),
@@ -71,7 +77,8 @@ def serve(
 ) -> int:
     """Serve an MLflow model, a language model, or your own server.
 
-    A new version gets a tenth of the requests first, and is rejected if they fail, hang or are much slower.
+    A new version of a model first has to answer recent requests like the served one. Any new version then gets a
+    tenth of the requests, and is rejected if they fail, hang or are much slower.
 
     \b
     Examples:  mlops serve models:/wine@champion
@@ -93,6 +100,7 @@ def serve(
     endpoint = EndpointOptions(
         name=name, port=port, health=health, grpc=grpc, sticky=sticky, batch=batch, max_replicas=max_replicas,
         keep=keep, replace=replace, allow_slower=allow_slower, allow_repeat=allow_repeat,
+        allow_different=allow_different, check=check,
         **{option: value for option, value in with_defaults.items() if _is_typed(context, option)},
     )  # fmt: skip
     from mlops_infra.client.base.login import outer_run

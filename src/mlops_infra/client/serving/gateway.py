@@ -7,6 +7,7 @@ from typing import Literal
 
 from mlops_infra.pod.contract.names import ADMIN_SOCKET, GATEWAY_PORT, KEY_MAP, LOADED, LOG_SOCKET
 from mlops_infra.pod.contract.order import Gateway
+from mlops_infra.pod.serving import sample
 from mlops_infra.pod.serving.request_log import FORMAT
 
 Program = Literal["model", "engine", "http", "grpc"]
@@ -107,6 +108,55 @@ end
 
 core.register_filter("whole", Whole, function(whole) return whole end)
 """
+_SAMPLED = ("model", "engine")
+"""The programs whose requests are replayed. A user's own server may have side effects."""
+_SAMPLE_FILTER = f"""
+-- It copies the bodies of answered requests while they pass, and keeps a bounded number until the helper fetches them.
+local LARGEST_BODY, MOST_WAITING, MOST_WAITING_BYTES = {sample.LARGEST_BODY}, 100, {4 * sample.LARGEST_BODY}
+local waiting, waiting_bytes = {{}}, 0
+local Sample = {{id = "sample", flags = filter.FLT_CFG_FL_HTX}}
+Sample.__index = Sample
+
+local function has_room()
+  return #waiting < MOST_WAITING and waiting_bytes < MOST_WAITING_BYTES
+end
+
+function Sample:new()
+  return has_room() and setmetatable({{size = 0, pieces = {{}}}}, Sample) or nil
+end
+
+function Sample:http_headers(txn, message)
+  if not message:is_resp() then
+    self.path = txn.f:path()
+    filter.register_data_filter(self, message.channel)
+  elseif self.is_whole and txn.f:status() == 200 and has_room() then
+    -- HAProxy's own count has one more byte for the end of a chunked body.
+    local body = table.concat(self.pieces)
+    table.insert(waiting, #body .. " " .. self.path .. "\\n" .. body)
+    waiting_bytes = waiting_bytes + #body
+  end
+end
+
+function Sample:http_payload(txn, message)
+  self.size = self.size + message:input()
+  if message:input() > 0 and self.size <= LARGEST_BODY then
+    table.insert(self.pieces, message:body() or "")
+  end
+end
+
+function Sample:http_end(txn, message)
+  if not message:is_resp() then
+    self.is_whole = self.path and self.size <= LARGEST_BODY
+  end
+end
+
+core.register_filter("sample", Sample, function(sample) return sample end)
+core.register_cli({{"{sample.COMMAND}"}}, "the requests since the last call", function(applet)
+  local requests = table.concat(waiting)
+  waiting, waiting_bytes = {{}}, 0
+  applet:send(requests)
+end)
+"""
 
 
 def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") -> dict[str, str]:
@@ -114,9 +164,11 @@ def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") ->
     sections = [_process(gateway, program), _frontend(gateway, program, bind), _backend("program", gateway, program)]
     if program != "grpc":
         sections.append(f"{_backend('chunked', gateway, program)}  filter lua.limit\n")
+    if program in _SAMPLED:
+        sections.append(f"{_backend('sampled', gateway, program)}  filter lua.limit\n  filter lua.sample\n")
     return {
         CONFIG_FILE: "\n".join(sections),
-        LUA_FILE: _limit_filter(program) + _EVENT_READER + _WHOLE_FILTER,
+        LUA_FILE: _limit_filter(program) + _EVENT_READER + _WHOLE_FILTER + _SAMPLE_FILTER,
         KEY_MAP: "# The helper fills this map in memory.\n",
     }
 
@@ -204,6 +256,14 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     ]
     if program in ("model", "engine"):
         rules.append("http-response set-header access-control-allow-origin *")
+    if program in _SAMPLED:
+        rules += [
+            "# Only so many pay for the filter.",
+            "acl skips_sample be_sess_rate(sampled) ge 30",
+            "acl skips_sample be_conn(sampled) ge 30",
+            f"acl skips_sample req.hdr_val(content-length) gt {sample.LARGEST_BODY}",
+            "use_backend sampled if !skips_sample METH_POST",
+        ]
     if program != "grpc":
         rules.append("use_backend chunked if { req.hdr(transfer-encoding) -m found }")
     return "".join(("frontend callers\n", *(f"  {rule}\n" for rule in rules), "  default_backend program\n"))

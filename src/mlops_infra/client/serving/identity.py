@@ -27,6 +27,7 @@ _OF_THE_RELEASE = (
     "trial",
     "replaces",
     "allows_slower",
+    "allows_different",
     "options",
     "keeps_options",
     "repeats",

@@ -23,7 +23,7 @@ from mlops_infra.pod.contract.endpoints import SERVES
 from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.serving.switching import version_of
 
-_OF_ENDPOINT = (*ENDPOINT_DEFAULTS, "max_replicas", "port", "health", "sticky")
+_OF_ENDPOINT = (*ENDPOINT_DEFAULTS, "max_replicas", "port", "health", "sticky", "check")
 _OF_PROGRAM = ("gpus", "cpus", "memory", "env", "secrets", "packages", "python", "as_of", "image", "data")
 _ONLY_OF_COMMANDS, _ONLY_OF_MODELS = ("port", "health", "grpc", "sticky", "as_of"), ("batch",)
 _SPELLED = {"secrets": "--secret", "packages": "--with"}

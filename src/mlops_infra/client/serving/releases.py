@@ -21,6 +21,7 @@ from mlops_infra.client.runs.prepare import submission_of_tree
 from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.runs.schedules import find_schedule
 from mlops_infra.client.runs.submit import Submission
+from mlops_infra.client.serving.checks import read_checks
 from mlops_infra.client.serving.endpoint_keys import Keys
 from mlops_infra.client.serving.endpoints import NAME, refuse_old_gateway, releases_under_way, url_of
 from mlops_infra.client.serving.gateway import Program
@@ -44,7 +45,9 @@ from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
-from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT, knows_replay
+from mlops_infra.pod.contract.keys import DEFAULT_CALLER
+from mlops_infra.pod.contract.names import CHECKS, ENDPOINT_KEY
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import ROUTING
@@ -72,6 +75,8 @@ def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) 
         raise UsageError("--port is missing", remedy=remedy)
     if is_preset and (resume or endpoint.grpc or endpoint.sticky):
         raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
+    if endpoint.grpc and endpoint.check:
+        raise UsageError("--check sends HTTP requests, and cannot be combined with --grpc", remedy="Leave it out.")
     if not is_model(words) and endpoint.value("batch") > 1:
         raise UsageError("--batch is only for MLflow models", remedy="Leave it out.")
 
@@ -122,6 +127,7 @@ class NewVersion:
         if options.as_of and not is_own:
             raise UsageError("--as-of is for your own server", remedy="Pin the packages of a model with --with.")
         serving = _serving(session, name, endpoint, options, is_model=is_model(words))
+        checks = _checks(endpoint.check, folder, words, serving)
         if has_one_node:
             serving = replace(serving, usual_cpus=COMPACT_REPLICA_CPUS)
         if is_own:
@@ -149,6 +155,7 @@ class NewVersion:
                 say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
                 serving = replace(serving, is_sticky=True)
         submission.kept_secrets = kept_secrets
+        submission.locks = {**submission.locks, **checks}
         submission.recipe = replace(submission.recipe, tags=submission.recipe.tags | {ENDPOINT_TAG: name})
         return cls(submission, replace(serving, replaces=serving.replaces and running is not None))
 
@@ -184,11 +191,16 @@ class NewVersion:
             submission.say(f"{self.serving.name} will not answer between the old version's end and the new one's start")
         # Not among the artifacts of the run, which somebody may delete.
         rollout = self._rollout(stored=f"{submission.experiment_id}/versions/{submission.id}.tar.gz")
-        rollout = replace(rollout, keeps_keys=not Keys(session, self.serving.name, submission.say).create())
-        rollout = with_digests(rollout, submission, self.serving, _running(session, self.serving.name))
+        keys = Keys(session, self.serving.name, submission.say)
+        rollout = replace(rollout, keeps_keys=not keys.create(), has_checks=CHECKS in submission.locks)
+        running = _running(session, self.serving.name)
+        rollout = with_digests(rollout, submission, self.serving, running)
+        for_replay = {}
+        if running and not knows_replay(running["spec"]["template"]):
+            for_replay[ENDPOINT_KEY] = keys.of(DEFAULT_CALLER)
         if values := submission.secret_entries() | entries_for_keeping(self.serving.options):
             session.api("POST", "secrets", manifest("Secret", f"version-{submission.id}", labels, stringData=values))
-        return run_of(submission.start(rollout, labels=labels))
+        return run_of(submission.start(rollout, labels=labels, more_secrets=for_replay))
 
     def curl_line(self) -> str:
         """Returns a command that calls the endpoint: with the model's own example, if it has a short one."""
@@ -280,6 +292,13 @@ class NewVersion:
             raise InfraError(brief, cause=cause, remedy=remedy)
 
 
+def _checks(file: str, folder: Path, words: Sequence[str], serving: Serving) -> dict[str, bytes]:
+    """Returns the artifact with the requests of --check, if that is given."""
+    if not file:
+        return {}
+    return {CHECKS: read_checks(file, folder, serving.name, "engine" if is_language_model(words) else serving.program)}
+
+
 def _gpus_being_freed(session: Session, resource: str) -> int:
     """Returns the GPUs of replicas that are ending, as after `mlops stop`. The quota still counts them."""
     pods = [pod for pod in session.items("pods", ENDPOINT) if "deletionTimestamp" in pod["metadata"]]
@@ -336,6 +355,7 @@ def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Op
         hang_timeout=seconds_of(endpoint.value("hang_timeout"), "--hang-timeout"),
         replaces=endpoint.replace,
         allows_slower=endpoint.allow_slower,
+        allows_different=endpoint.allow_different,
         keeps_options=endpoint.keep,
         repeats=endpoint.allow_repeat,
         options=lasting(endpoint, options),

@@ -15,7 +15,7 @@ from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.contract.downloads import with_python_of
-from mlops_infra.pod.contract.endpoints import ENDPOINT, LONGEST_WAIT, ROLLING, SERVES
+from mlops_infra.pod.contract.endpoints import ENDPOINT, LONGEST_WAIT, PERMIT, PERMIT_VOLUME, ROLLING, SERVES
 from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT, OWN_LOGIN, SERVING_LOGIN, SHARED_CLAIM
 from mlops_infra.pod.contract.order import Gateway, Gpus, Rollout
 from mlops_infra.pod.contract.recipe import Recipe
@@ -33,6 +33,7 @@ from mlops_infra.pod.jobs.objects import (
     site_variables,
 )
 from mlops_infra.pod.jobs.variables import refer_to_secret, stored_things_in
+from mlops_infra.pod.serving.replay_pages import EXAMPLE_FILE
 from mlops_infra.pod.serving.switching import NGINX, ROUTING, SCALE, STORED, VERSION
 
 OPTIONS = "mlops/options"
@@ -48,6 +49,7 @@ _ANNOTATIONS = {
 }
 _STICKY = {"affinity": "cookie", "affinity-mode": "persistent", "session-cookie-name": "mlops_replica"}
 _GATEWAY_FILES, _SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/mlops/keys"
+_PERMIT = "/etc/mlops/permit"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +71,7 @@ class Serving:
     allows_slower: bool
     options: Json
     """What `--keep` reuses."""
+    allows_different: bool = False
     keeps_options: bool = False
     """Whether `--keep` is given."""
     repeats: str = ""
@@ -148,6 +151,7 @@ def rollout_of(version: Version) -> Rollout:
         start_timeout=serving.start_timeout,
         replaces=serving.replaces,
         allows_slower=serving.allows_slower,
+        allows_different=serving.allows_different,
         has_engine=serving.program == "engine",
     )
 
@@ -190,6 +194,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         files=_GATEWAY_FILES,
         sockets=_SOCKETS,
         keys="" if serving.is_public else _KEYS,
+        permit=f"{_PERMIT}/digest",
+        example=(CODE / EXAMPLE_FILE).as_posix() if serving.program == "model" else "",
         has_data=bool(recipe.data),
         has_engine_metrics=serving.has_engine_metrics,
         model_name=serving.model_name,
@@ -215,6 +221,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         spec["priorityClassName"] = version.settings.endpoint_priority
     items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['mlops/{name}']"}} for name in files]
     spec["volumes"].append({"name": "gateway", "downwardAPI": {"items": items}})
+    digest = {"path": "digest", "fieldRef": {"fieldPath": f"metadata.annotations['{PERMIT}']"}}
+    spec["volumes"].append({"name": PERMIT_VOLUME, "downwardAPI": {"items": [digest]}})
     spec["volumes"].append({"name": "sockets", "emptyDir": {"medium": "Memory"}})
     if told.keys:
         spec["volumes"].append({"name": "keys", "secret": {"secretName": f"serve-{serving.name}"}})
@@ -290,6 +298,7 @@ def _helper(version: Version, told: Gateway) -> Json:
     helper = container("helper", _own_image(version), command, {}, POD="metadata.name")
     helper["resources"] = {"requests": {"cpu": "10m", "memory": "32Mi"}}
     helper["volumeMounts"].append({"name": "sockets", "mountPath": _SOCKETS})
+    helper["volumeMounts"].append({"name": PERMIT_VOLUME, "mountPath": _PERMIT})
     if told.keys:
         helper["volumeMounts"].append({"name": "keys", "mountPath": _KEYS})
     ready = {"path": "/ready", "port": METRICS_PORT}

@@ -10,6 +10,9 @@ SERVES = "mlops/serves"
 """The annotation of its pods with the model or the command."""
 PREVIOUS = "mlops/previous"
 """The annotation of its Deployment with the earlier pod template."""
+PERMIT = "mlops/permit"
+"""The annotation of a replica with the digest of what a release shows its helper."""
+PERMIT_VOLUME = "permit"
 ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}
 RECREATE = {"type": "Recreate"}
 
@@ -32,6 +35,11 @@ LONGEST_WAIT = 600
 def has_helper(pod: Json) -> bool:
     """Whether a pod or a pod template has the container that reloads its gateway's keys and reports its counts."""
     return any(container["name"] == "helper" for container in pod["spec"]["containers"])
+
+
+def knows_replay(pod: Json) -> bool:
+    """Whether the helper of a pod or a pod template keeps a sample, and replays requests."""
+    return any(volume["name"] == PERMIT_VOLUME for volume in pod["spec"]["volumes"])
 
 
 def why_unscheduled(pods: list[Json]) -> str:

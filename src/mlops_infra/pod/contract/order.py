@@ -86,6 +86,8 @@ class Rollout:
     replaces: bool = False
     """Whether the old replicas end before the new ones start, without a canary."""
     allows_slower: bool = False
+    allows_different: bool = False
+    has_checks: bool = False
     has_engine: bool = False
     """Whether it is a language model, which has to answer a first request."""
     keeps_keys: bool = False
@@ -99,7 +101,7 @@ class Rollout:
     circumstances: str = ""
     """A digest of what makes another version, although the user has asked for the same."""
     repeats: str = ""
-    """The served or withdrawn version whose content may be released again."""
+    """The served, withdrawn or rejected version whose content may be released again."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -118,6 +120,10 @@ class Gateway(_OfOneRelease):
     """The folder that the helper shares with HAProxy."""
     keys: str = ""
     """The folder with the Secret's files. A public endpoint has none."""
+    permit: str = ""
+    """The file with the digest of a release's permit."""
+    example: str = ""
+    """The file in which an MLflow model may have its example."""
     has_data: bool = False
     has_engine_metrics: bool = False
     """Whether the program is vLLM or llama.cpp, which count tokens."""

@@ -1,4 +1,4 @@
-"""The two statistical tests of a canary. Both are one-sided, and assume no distribution."""
+"""The statistical tests of a release. All are one-sided, and assume no distribution."""
 
 from __future__ import annotations
 
@@ -26,6 +26,14 @@ def chance_of_share(new: Share, old: Share) -> float:
     return sum(
         math.exp(_log_binomial(new.total, own) + _log_binomial(old.total, bad - own) - all_ways)
         for own in range(new.bad, min(bad, new.total) + 1)
+    )
+
+
+def chance_at_rate(seen: Share, rate: float) -> float:
+    """Returns the p-value of the binomial test: how often at least so many go wrong, if each does at this rate."""
+    return sum(
+        math.exp(_log_binomial(seen.total, bad) + bad * math.log(rate) + (seen.total - bad) * math.log(1 - rate))
+        for bad in range(seen.bad, seen.total + 1)
     )
 
 

@@ -21,7 +21,7 @@ DATA = "mlops/data"
 ROLLED_BACK_TO = "mlops/rolled-back-to"
 """The annotation of a Deployment with the version that the last rollback has chosen."""
 _WITHDRAWN = "mlops/withdrawn"
-_REMEMBERED = 50
+REMEMBERED = 50
 
 
 @dataclass(frozen=True)
@@ -106,5 +106,5 @@ def withdrawn_from(deployment: Json) -> list[Content]:
 
 def withdrawing(versions: Iterable[Content], target: str = "") -> Json:
     """Returns the step of a patch that makes these the withdrawn versions. A rollback gives its `target`."""
-    last = list(dict.fromkeys(versions))[-_REMEMBERED:]
+    last = list(dict.fromkeys(versions))[-REMEMBERED:]
     return annotating(_WITHDRAWN, json.dumps({"target": target, "versions": list(map(asdict, last))}))

@@ -1,4 +1,4 @@
-"""Releases a version of an endpoint: stores all that it needs, tries it as a canary, and lets it take over."""
+"""Releases a version of an endpoint: stores it, replays requests to it, tries it as a canary, and lets it take over."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError, ignoring
-from mlops_infra.pod.contract.endpoints import LONGEST_WAIT, PREVIOUS, is_rolled_out, why_unscheduled
-from mlops_infra.pod.contract.jobs import conditions, exit_code_of
+from mlops_infra.pod.contract.endpoints import PREVIOUS, is_rolled_out
+from mlops_infra.pod.contract.jobs import exit_code_of
 from mlops_infra.pod.contract.names import BATCH_HINT
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.install.installation import Installed
-from mlops_infra.pod.serving.archives import COMPILED, IS_DAMAGED, pack
-from mlops_infra.pod.serving.canary import Comparison, Trial
+from mlops_infra.pod.serving.archives import COMPILED, pack
 from mlops_infra.pod.serving.content import CONTENT, DATA, Content, digest_of_values, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.counts import Counts
-from mlops_infra.pod.serving.first_request import why_unanswered
-from mlops_infra.pod.serving.prefetch import has_fetched, prefer_nodes, prefetching
-from mlops_infra.pod.serving.replicas import Replicas, last_error_in, progress_of, ready_among, why_broken
+from mlops_infra.pod.serving.prefetch import prefer_nodes, prefetching
+from mlops_infra.pod.serving.rejections import CondemnedError, Rejection, rejections_of, remembering, why_not_again
+from mlops_infra.pod.serving.replay import Replay
+from mlops_infra.pod.serving.replicas import Replicas, ready_among
 from mlops_infra.pod.serving.switching import (
     INGRESS_DELAY,
     REPLACED,
@@ -39,18 +39,18 @@ from mlops_infra.pod.serving.switching import (
     annotating,
     conclude,
     exclude_each_other,
+    is_held_back,
     previous_of,
+    route_only_to,
     switch,
     version_of,
 )
+from mlops_infra.pod.serving.watch import Watch
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
 _DISPLACED = "mlops/displaced"
 """The annotation of a Deployment with the pod template of its third version, until a release has ended."""
 _GRACE_WHEN_REJECTED = 60
-_SAY_EVERY = 45
-_UNTESTED = "Call it afterwards; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
-_CORRECT_IT = "Correct it, and run `mlops serve` again."
 _WAIT_FOR_IT = "Wait until `mlops ps` shows that it has ended, and run `mlops serve` again."
 
 
@@ -63,6 +63,8 @@ class Release:
         deployment = rollout.serving["deployments"]
         self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
         self.path, self.replicas = f"deployments/{self.name}", Replicas(job.api, self.name, job.id)
+        self.watch = Watch(rollout, job, tracking, log)
+        self.replay = Replay(rollout, job, tracking, waiting, log.say)
         self._unstored: Path | None = None
         """The archive of the packages, while only this node has them."""
 
@@ -97,7 +99,10 @@ class Release:
             if self.job.api("GET", f"jobs/{self.job.name}") is None:
                 self._undo()
             raise
-        except Exception:
+        except Exception as error:
+            if isinstance(error, CondemnedError):
+                with suppress(RequestError):
+                    self._remember(error)
             if self._undo() and self.rollout.replaces:
                 self._wait_for_old_version()
             raise
@@ -130,7 +135,7 @@ class Release:
         return job is not None and job["metadata"]["uid"] == owner["uid"] and exit_code_of(job) is None
 
     def _is_worth_releasing(self, running: Json) -> bool:
-        """Returns False if this content is served already. Raises RunError if a rollback has withdrawn it."""
+        """Returns False if this content is served already. Raises RunError if it was rolled back or rejected."""
         own = Content.of(self.template)
         served = Content.of(running["spec"]["template"])
         if own.whole == served.whole:
@@ -141,15 +146,19 @@ class Release:
                 f"To restart its replicas, add --allow-repeat {served.version}"
             )
             return False
-        same = [other.version for other in withdrawn_from(running) if self._repeats(other, served)]
-        if same and self.rollout.repeats not in same:
+        if error := why_not_again(own, running, self.rollout):
             self._forget(self.template)
-            raise RunError(
-                f"This is version {same[-1]} again, which was rolled back. "
-                f"The endpoint keeps serving version {served.version} ({served.serves}).",
-                f"Release another model or other code. To serve this one after all, add --allow-repeat {same[-1]}",
-            )
+            raise error
         return True
+
+    def _remember(self, error: CondemnedError) -> None:
+        deployment = self.job.api("GET", self.path)
+        if deployment is None:
+            return
+        served = previous_of(deployment) if self._has_this_version(deployment) else deployment["spec"]["template"]
+        if served:
+            own = Rejection(Content.of(self.template).withdrawn_for(Content.of(served)), error.why, error.excuse)
+            self.job.api("PATCH", self.path, [remembering([*rejections_of(deployment), own])])
 
     def _repeats(self, withdrawn: Content, served: Content) -> bool:
         return Content.of(self.template).repeats(withdrawn, served, keeps_options=self.rollout.keeps_options)
@@ -174,7 +183,8 @@ class Release:
             return
         dropped = _displaced_in(deployment)
         withdrawn = [other for other in withdrawn_from(deployment) if not self._repeats(other, Content.of(replaced))]
-        steps = [withdrawing(withdrawn), annotating(_DISPLACED, "")]
+        rejections = [one for one in rejections_of(deployment) if not self._repeats(one.content, Content.of(replaced))]
+        steps = [withdrawing(withdrawn), remembering(rejections), annotating(_DISPLACED, "")]
         is_equal = own.whole == Content.of(replaced).whole
         if dropped and is_equal and version_of(dropped) not in {other.version for other in withdrawn}:
             if self.rollout.replaces or exclude_each_other(replaced, dropped):
@@ -194,27 +204,47 @@ class Release:
             if self.rollout.replaces:
                 self._store_packages()
                 self._prefetch()
+                self.replay.ask_served(running, self.replicas.old())
                 history = self.replicas.counts()
                 self.log.say("stopping the old version: the endpoint does not answer until the new one has started")
             else:
-                self._try_canary()
+                self._try_canary(running)
+                self.replay.collect_sample(self.replicas.old())
             self._switch(running)
+        else:
+            self._resume(running)
         deployment = self.job.api("GET", self.path)
         is_replacing = bool(self.rollout.replaces and deployment and previous_of(deployment))
         if is_replacing:
             adjust(self.job.api, deployment)
-        deployment = self._wait(self.replicas)
+        deployment = self.watch.wait_until_ready(self.replicas)
+        if not previous_of(deployment):
+            self.replay.prepare_first_version()
         if is_replacing or not previous_of(deployment):
-            self._try_engine(self.replicas)
+            self.watch.try_engine(self.replicas)
+            self.replay.judge(self.replicas.new())
+        if is_replacing:
+            route_only_to(self.job.api, self.name, None)
+        self.replay.hand_on_sample(self.replicas.new())
         if is_replacing:
             self.log.say(f"the new version answers, and is watched for up to {self.rollout.trial} s")
-            self._judge(self.replicas, None, history)
+            self.watch.judge(self.replicas, None, history, is_replayed=self.replay.has_passed)
         if not self._is_stored(deployment["spec"]["template"]):
             raise RunError("The new version's files were deleted during its release.", "Run `mlops serve` again.")
         self._create(self.serving)
         for kind in ("ingresses", "horizontalpodautoscalers"):
             self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
         conclude(self.job.api, deployment)
+
+    def _resume(self, running: Json) -> None:
+        """Goes on after an earlier pod has switched to this version. Raises RunError if that has to be undone."""
+        for rejection in rejections_of(running):
+            if rejection.content.version == self.job.id:
+                raise CondemnedError(rejection.why, excuse=rejection.excuse)
+        if self.rollout.replaces and is_held_back(self.job.api, self.name):
+            problem = "The release's pod was replaced before the replay, and the old version's answers are lost."
+            raise RunError(problem, "Run `mlops serve` again.")
+        self.replay.collect_sample(self.replicas.old())
 
     def _start_first_version(self) -> None:
         """Its Deployment goes with the Job until the packages are stored, even if this pod is killed."""
@@ -271,6 +301,8 @@ class Release:
         if replaces and (autoscaler := self.job.api("GET", f"horizontalpodautoscalers/{self.name}")):
             scale = {key: autoscaler["spec"][key] for key in ("minReplicas", "maxReplicas")}
             old["metadata"]["annotations"][SCALE] = json.dumps(scale)
+        # No caller may reach the new version before its replay.
+        route_only_to(self.job.api, self.name, version_of(old) if replaces and self.replay.has_requests else None)
         deadline = self.serving["deployments"]["spec"]["progressDeadlineSeconds"]
         step = {"op": "add", "path": "/spec/progressDeadlineSeconds", "value": deadline}
         notes = [
@@ -294,6 +326,9 @@ class Release:
                     api("DELETE", f"{kind}/{self.name}")
                 if not self.rollout.keeps_keys:
                     api("DELETE", f"secrets/{self.name}")
+        # While rejected replicas end they are not ready, so they get no caller.
+        if self.rollout.replaces:
+            route_only_to(api, self.name, None)
         self._forget(self.template)
         return previous is not None
 
@@ -305,6 +340,7 @@ class Release:
                 conclude(self.job.api, deployment)
                 time.sleep(INGRESS_DELAY)
                 self.log.say("the old version answers again")
+                self.replay.hand_on_sample(self.replicas.old())
                 return
             if not deployment or seconds > self.rollout.start_timeout + _GRACE_WHEN_REJECTED:
                 self.log.say("the old version is not ready yet either: `mlops ps` and `mlops logs` show its state")
@@ -333,23 +369,12 @@ class Release:
         try:
             deployment = prefetching(fetchers.name, self.template, count, nodes)
             self._create({"deployments": deployment}, ownerReferences=self._own_job())
-            for seconds in self.job.every(1):
-                pods = fetchers.new()
-                busy = [pod for pod in pods if not has_fetched(pod) and not why_unscheduled([pod])]
-                self._refuse_if(fetchers, why_broken(busy, may_end=True))
-                done = sum(map(has_fetched, pods))
-                if done == count:
-                    break
-                if not busy and seconds > _SAY_EVERY:
-                    self.log.say(f"warning: only {done} of {count} nodes could fetch them, so the pause will be longer")
-                    break
-                if seconds > (limit := self.rollout.start_timeout):
-                    self._refuse_if(fetchers, f"its files and images were not fetched in {limit} s (--start-timeout)")
+            self.watch.wait_until_fetched(fetchers, count)
             prefer_nodes(self.template, fetchers.nodes())
         finally:
             self.job.api("DELETE", f"deployments/{fetchers.name}")
 
-    def _try_canary(self) -> None:
+    def _try_canary(self, running: Json) -> None:
         name = self.canary["deployments"]["metadata"]["name"]
         canary, is_rejected = Replicas(self.job.api, name, self.job.id), False
         owner = self._own_job()
@@ -361,12 +386,14 @@ class Release:
             self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
             self._store_packages()
             canary.replace_unfetched()
-            self._wait(canary)
-            self._try_engine(canary)
+            self.watch.wait_until_ready(canary)
+            self.watch.try_engine(canary)
+            self.replay.ask_served(running, self.replicas.old())
+            self.replay.judge(canary.new())
             history = self.replicas.counts()
             self._create(self.canary, ownerReferences=owner)
             self.log.say(f"the canary gets a tenth of the requests, for up to {self.rollout.trial} s")
-            self._judge(canary, self.replicas, history)
+            self.watch.judge(canary, self.replicas, history, is_replayed=self.replay.has_passed)
         except RunError:
             is_rejected = True
             raise
@@ -389,79 +416,6 @@ class Release:
     def _stop_requests_to(self, canary: Replicas) -> None:
         if self.job.api("DELETE", f"ingresses/{canary.name}"):
             time.sleep(INGRESS_DELAY)
-
-    def _judge(self, new: Replicas, old: Replicas | None, history: Counts) -> None:
-        """Raises RunError if the new replicas do worse than the old ones, or than their history if they are gone."""
-        trial = Trial(self.rollout.trial)
-        for seconds in self.job.every(1):
-            self._refuse_if(new, why_broken(new.new()))
-            comparison = Comparison(
-                new=new.counts(),
-                old=old.counts().since(history) if old else history,
-                history=history,
-                allows_slower=self.rollout.allows_slower,
-            )
-            counts = comparison.new
-            is_final = trial.is_over(comparison, seconds)
-            self._refuse_if(new, comparison.fault(is_final=is_final))
-            if is_final:
-                self._refuse_if(new, "" if ready_among(new.new()) else "it is not ready any more")
-                self._refuse_if(new, comparison.slowness(), "If that is expected, add --allow-slower.")
-                who = "the canary" if old else "the new version"
-                if doubt := comparison.doubt():
-                    self.log.say(f"warning: {who} takes over, because this may be chance: {doubt}. {_UNTESTED}")
-                elif counts.accepted:
-                    self.log.say(f"{who} has answered {counts.accepted} requests, and takes over")
-                elif counts.refused:
-                    self.log.say(f"warning: {who} has only refused requests, so it takes over untested. {_UNTESTED}")
-                else:
-                    self.log.say(f"warning: {who} has answered no request, so it takes over untested. {_UNTESTED}")
-                return
-            if trial.overtime(seconds) > 60 and not counts.replicas:
-                self._refuse_if(new, "its metrics cannot be read")
-
-    def _wait(self, replicas: Replicas) -> Json:
-        """Returns the Deployment when all its replicas are ready. Each of them has the whole time to start."""
-        last_obstacle, most_ready, began, said = "", 0, 0.0, 0.0
-        for seconds in self.job.every(1):
-            deployment = self.job.api("GET", f"deployments/{replicas.name}")
-            self._refuse_if(replicas, "" if deployment else "its Deployment was deleted")
-            if is_rolled_out(deployment):
-                break
-            pods = replicas.new()
-            self._refuse_if(replicas, why_broken(pods))
-            obstacle = why_unscheduled(pods) or conditions(deployment).get("ReplicaFailure", {}).get("message", "")
-            if obstacle and obstacle != last_obstacle:
-                self.log.say(f"a replica waits: {obstacle}")
-                last_obstacle = obstacle
-            if not obstacle and seconds - said > _SAY_EVERY:
-                self.log.say(f"after {seconds:.0f} s, {progress_of(pods, deployment['spec']['replicas'])}")
-                said = seconds
-            are_old_ones_ending = self.rollout.replaces and not pods and seconds < LONGEST_WAIT
-            if ready_among(pods) > most_ready or are_old_ones_ending:
-                most_ready, began = ready_among(pods), seconds
-            if seconds - began > (limit := self.rollout.start_timeout):
-                self._refuse_if(replicas, f"it was not ready in {limit} s (--start-timeout). {obstacle}")
-        return dict(deployment)
-
-    def _try_engine(self, replicas: Replicas) -> None:
-        if self.rollout.has_engine:
-            self._refuse_if(replicas, why_unanswered(replicas.new, self.job.every(1)))
-            self.log.say("the engine has answered its first request")
-
-    def _refuse_if(self, replicas: Replicas, why: str, remedy: str = _CORRECT_IT) -> None:
-        """Raises RunError if there is a reason, after it has added a replica's log to its own."""
-        if not why:
-            return
-        why = why.strip(" .")
-        ended = replicas.log_of_ended()
-        self.log.add(ended or replicas.last_lines())
-        if (error := last_error_in(ended).rstrip(".")) not in why:
-            why += f". Its log says: {error}"
-        environment = self.template["metadata"]["annotations"].get(STORED_ENVIRONMENT)
-        if f"{environment} {IS_DAMAGED}" in why:
-            self.tracking.delete(environment)  # Otherwise the next release would use it too.
-        raise RunError(f"The new version is rejected: {why}.", remedy)
 
 
 def _owning_job(deployment: Json) -> Json | None:

@@ -28,6 +28,9 @@ class Replicas:
     def new(self) -> list[Json]:
         return [pod for pod in self._all() if not is_leaving(pod) and self._is_new(pod)]
 
+    def old(self) -> list[Json]:
+        return [pod for pod in self._all() if not is_leaving(pod) and not self._is_new(pod)]
+
     def counts(self) -> Counts:
         """Returns the requests of those that are running and can be asked. One that hangs may not be ready."""
         total = Counts()

@@ -81,8 +81,20 @@ def rescale(api: Callable[..., Any], deployment: Json) -> None:
 def conclude(api: Callable[..., Any], deployment: Json) -> None:
     """Ends a switch that is rolled out. A later change must not pause unasked."""
     adjust(api, deployment)
+    route_only_to(api, deployment["metadata"]["name"], None)
     if is_recreating(deployment):
         api("PATCH", f"deployments/{deployment['metadata']['name']}", {"spec": {"strategy": ROLLING}})
+
+
+def route_only_to(api: Callable[..., Any], name: str, version: str | None) -> None:
+    """Keeps callers from the replicas of all other versions, or with None from no replica."""
+    api("PATCH", f"services/{name}", {"spec": {"selector": {VERSION: version}}})
+
+
+def is_held_back(api: Callable[..., Any], name: str) -> bool:
+    """Whether a version that replaces another has not passed its replay yet."""
+    service = api("GET", f"services/{name}")
+    return service is not None and VERSION in service["spec"]["selector"]
 
 
 def _scale_of(template: Json) -> Json:

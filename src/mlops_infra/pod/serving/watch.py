@@ -1,0 +1,134 @@
+"""Watches the replicas of a new version while they start and get their first callers, and rejects a bad one."""
+
+from __future__ import annotations
+
+from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.job import Job, RunError
+from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT, is_rolled_out, why_unscheduled
+from mlops_infra.pod.contract.jobs import conditions
+from mlops_infra.pod.contract.order import Rollout
+from mlops_infra.pod.serving.archives import IS_DAMAGED
+from mlops_infra.pod.serving.canary import Comparison, Trial
+from mlops_infra.pod.serving.counts import Counts
+from mlops_infra.pod.serving.first_request import why_unanswered
+from mlops_infra.pod.serving.prefetch import has_fetched
+from mlops_infra.pod.serving.rejections import ALLOW_SLOWER, CORRECT_IT, CondemnedError
+from mlops_infra.pod.serving.replicas import Replicas, last_error_in, progress_of, ready_among, why_broken
+from mlops_infra.pod.serving.switching import STORED_ENVIRONMENT
+
+_SAY_EVERY = 45
+_UNTESTED = "Call it afterwards; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
+
+
+class Watch:
+    """Its methods raise RunError if the version is rejected."""
+
+    def __init__(self, rollout: Rollout, job: Job, tracking: Tracking, log: Log) -> None:
+        self.rollout = rollout
+        self.job = job
+        self.tracking = tracking
+        self.log = log
+        self.template = rollout.serving["deployments"]["spec"]["template"]
+
+    def wait_until_fetched(self, fetchers: Replicas, count: int) -> None:
+        for seconds in self.job.every(1):
+            pods = fetchers.new()
+            busy = [pod for pod in pods if not has_fetched(pod) and not why_unscheduled([pod])]
+            self._refuse_if(fetchers, why_broken(busy, may_end=True))
+            done = sum(map(has_fetched, pods))
+            if done == count:
+                break
+            if not busy and seconds > _SAY_EVERY:
+                self.log.say(f"warning: only {done} of {count} nodes could fetch them, so the pause will be longer")
+                break
+            if seconds > (limit := self.rollout.start_timeout):
+                self._refuse_if(fetchers, f"its files and images were not fetched in {limit} s (--start-timeout)")
+
+    def judge(self, new: Replicas, old: Replicas | None, history: Counts, *, is_replayed: bool) -> None:
+        """Raises RunError if the new replicas do worse than the old ones, or than their history if they are gone."""
+        trial = Trial(self.rollout.trial)
+        for seconds in self.job.every(1):
+            pods = new.new()
+            self._refuse_if(new, why_broken(pods, may_end=True))
+            counts = new.counts()
+            if counts.statuses.total():
+                self._condemn_if(new, why_broken(pods))
+            self._refuse_if(new, why_broken(pods))
+            comparison = Comparison(
+                new=counts,
+                old=old.counts().since(history) if old else history,
+                history=history,
+                allows_slower=self.rollout.allows_slower,
+            )
+            is_final = trial.is_over(comparison, seconds)
+            self._condemn_if(new, comparison.fault(is_final=is_final))
+            if is_final:
+                self._refuse_if(new, "" if ready_among(new.new()) else "it is not ready any more")
+                self._condemn_if(new, comparison.slowness(), f"If that is expected, add {ALLOW_SLOWER}.", ALLOW_SLOWER)
+                who = "the canary" if old else "the new version"
+                if doubt := comparison.doubt():
+                    self.log.say(f"warning: {who} takes over, because this may be chance: {doubt}. {_UNTESTED}")
+                elif counts.accepted:
+                    self.log.say(f"{who} has answered {counts.accepted} requests, and takes over")
+                elif counts.refused:
+                    self.log.say(f"warning: {who} has only refused requests, so it takes over untested. {_UNTESTED}")
+                elif is_replayed:
+                    self.log.say(f"{who} has had no caller, and takes over after its replay")
+                else:
+                    self.log.say(f"warning: {who} has answered no request, so it takes over untested. {_UNTESTED}")
+                return
+            if trial.overtime(seconds) > 60 and not counts.replicas:
+                self._refuse_if(new, "its metrics cannot be read")
+
+    def wait_until_ready(self, replicas: Replicas) -> Json:
+        """Returns the Deployment when all its replicas are ready. Each of them has the whole time to start."""
+        last_obstacle, most_ready, began, said = "", 0, 0.0, 0.0
+        for seconds in self.job.every(1):
+            deployment = self.job.api("GET", f"deployments/{replicas.name}")
+            self._refuse_if(replicas, "" if deployment else "its Deployment was deleted")
+            if is_rolled_out(deployment):
+                break
+            pods = replicas.new()
+            self._refuse_if(replicas, why_broken(pods))
+            obstacle = why_unscheduled(pods) or conditions(deployment).get("ReplicaFailure", {}).get("message", "")
+            if obstacle and obstacle != last_obstacle:
+                self.log.say(f"a replica waits: {obstacle}")
+                last_obstacle = obstacle
+            if not obstacle and seconds - said > _SAY_EVERY:
+                self.log.say(f"after {seconds:.0f} s, {progress_of(pods, deployment['spec']['replicas'])}")
+                said = seconds
+            are_old_ones_ending = self.rollout.replaces and not pods and seconds < LONGEST_WAIT
+            if ready_among(pods) > most_ready or are_old_ones_ending:
+                most_ready, began = ready_among(pods), seconds
+            if seconds - began > (limit := self.rollout.start_timeout):
+                self._refuse_if(replicas, f"it was not ready in {limit} s (--start-timeout). {obstacle}")
+        return dict(deployment)
+
+    def try_engine(self, replicas: Replicas) -> None:
+        if self.rollout.has_engine:
+            self._refuse_if(replicas, why_unanswered(replicas.new, self.job.every(1)))
+            self.log.say("the engine has answered its first request")
+
+    def _refuse_if(self, replicas: Replicas, why: str) -> None:
+        """Raises RunError if there is a reason, which may be a passing one."""
+        if why:
+            raise RunError(f"The new version is rejected: {self._explain(replicas, why)}.", CORRECT_IT)
+
+    def _condemn_if(self, replicas: Replicas, why: str, remedy: str = CORRECT_IT, excuse: str = "") -> None:
+        """Raises CondemnedError if its answers give a reason."""
+        if why:
+            raise CondemnedError(self._explain(replicas, why), remedy, excuse)
+
+    def _explain(self, replicas: Replicas, why: str) -> str:
+        """Returns the reason with the error in a replica's log, and adds that log to its own."""
+        why = why.strip(" .")
+        ended = replicas.log_of_ended()
+        self.log.add(ended or replicas.last_lines())
+        if (error := last_error_in(ended).rstrip(".")) not in why:
+            why += f". Its log says: {error}"
+        environment = self.template["metadata"]["annotations"].get(STORED_ENVIRONMENT)
+        if f"{environment} {IS_DAMAGED}" in why:
+            self.tracking.delete(environment)  # Otherwise the next release would use it too.
+        return why
