@@ -36,7 +36,7 @@ class Sample:
     def add(self, requests: Iterable[Request]) -> None:
         with self._lock:
             for request in requests:
-                self._traits[request] = self._traits.pop(request, None) or _traits_of(request)
+                self._traits[request] = self._traits.pop(request, frozenset()) or _traits_of(request)
             latest = _first_that_fit(reversed(self._traits))
             earlier = [request for request in self._by_rarity() if request not in latest]
             kept = latest | _first_that_fit(earlier)
