@@ -17,6 +17,7 @@ from pathlib import Path
 import mlops_infra
 from mlops_infra.builds.haproxy import haproxy_command
 from mlops_infra.client.serving import gateway
+from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.pod.common.web import RequestError, request
@@ -78,6 +79,12 @@ def environment(name, packages):
     return (
         PRODUCTS.product(f"environment-{name}", {"packages": list(packages), "of": sys.version}, install)
         / "venv/bin/python"
+    )
+
+
+def python_for_models():
+    return environment(
+        "models", ("mlflow-skinny==3.18.0", *SERVER_PACKAGES, "pyarrow", "scipy", "scikit-learn", "skops")
     )
 
 

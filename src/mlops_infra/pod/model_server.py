@@ -21,6 +21,7 @@ import uvicorn
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.text import say
+from mlops_infra.pod.contract.names import REPLAY_HEADER
 from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference import model_predictor
 from mlops_infra.pod.inference.model_calls import Answer, Request
@@ -52,8 +53,7 @@ class Application:
     async def __call__(self, scope: Json, receive: _Receive, send: _Send) -> None:
         path = scope["path"].rstrip("/")
         if scope["method"] == "POST" and path in self._is_v2:
-            content_type = next((value for name, value in scope["headers"] if name == b"content-type"), b"")
-            answer = await self._predict(receive, content_type.decode("latin-1"), is_v2=self._is_v2[path])
+            answer = await self._predict(receive, dict(scope["headers"]), is_v2=self._is_v2[path])
         elif scope["method"] == "GET" and path == "/progress":
             # The gateway's helper learns from this whether all workers hang.
             answer = Answer(200, json.dumps(self._queue.progress).encode())
@@ -67,7 +67,7 @@ class Application:
         await send({"type": "http.response.start", "status": answer.status, "headers": headers})
         await send({"type": "http.response.body", "body": answer.body})
 
-    async def _predict(self, receive: _Receive, content_type: str, *, is_v2: bool) -> Answer:
+    async def _predict(self, receive: _Receive, headers: dict[bytes, bytes], *, is_v2: bool) -> Answer:
         parts, size, has_more = [], 0, True
         try:
             while has_more:
@@ -80,7 +80,8 @@ class Application:
                     break
                 if self._held > self._limits.bodies or self._queue.is_full:
                     return _OVERLOADED
-            request = Request(b"".join(parts), content_type, is_v2)
+            content_type = headers.get(b"content-type", b"").decode("latin-1")
+            request = Request(b"".join(parts), content_type, is_v2, REPLAY_HEADER.encode() in headers)
             parts.clear()
             if (needed := memory_for(request)) > self._limits.request:
                 # An ingress controller that is cut off while it sends would answer 502.

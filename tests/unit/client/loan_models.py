@@ -13,7 +13,7 @@ class Loan(mlflow.pyfunc.PythonModel):
 
     def predict(self, context, model_input):
         if self.kind == "failing" and "student" in list(model_input["plan"]):
-            raise ValueError("the category student is unknown")
+            raise ValueError(f"one of these categories is unknown: {list(model_input['plan'])}")
         return ((model_input.iloc[:, 0] > 20) != (self.kind == "opposite")).astype(int).to_numpy()
 
 

@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from local_replica import environment
-from mlops_infra.client.serving.served_model import SERVER_PACKAGES
+from local_replica import python_for_models
 from mlops_infra.pod.serving.differences import compare, paired, rows_in
 
 pytestmark = pytest.mark.tools
@@ -17,9 +16,7 @@ pytestmark = pytest.mark.tools
 
 @pytest.fixture(scope="module")
 def trials():
-    python = environment(
-        "models", ("mlflow-skinny==3.18.0", *SERVER_PACKAGES, "pyarrow", "scipy", "scikit-learn", "skops")
-    )
+    python = python_for_models()
     one_thread = os.environ | {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
     return json.loads(
         subprocess.check_output([python, Path(__file__).with_name("retrained_models.py")], env=one_thread)

@@ -13,8 +13,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from local_replica import SOURCE, environment, free_port, model_server, process, until
-from mlops_infra.client.serving.served_model import SERVER_PACKAGES
+from local_replica import SOURCE, free_port, model_server, process, python_for_models, until
 from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
 from mlops_infra.pod.inference.model_calls import Request
 from mlops_infra.pod.inference.model_memory import MemoryLimits, memory_for
@@ -66,9 +65,7 @@ OTHERS = {
 
 @pytest.fixture(scope="module")
 def python():
-    return environment(
-        "models", ("mlflow-skinny==3.18.0", *SERVER_PACKAGES, "pyarrow", "scipy", "scikit-learn", "skops")
-    )
+    return python_for_models()
 
 
 @pytest.fixture(scope="module")

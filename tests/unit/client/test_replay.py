@@ -12,10 +12,9 @@ from threading import Thread
 
 import pytest
 
-from local_replica import environment, free_port, local_gateway, model_server, process
+from local_replica import free_port, local_gateway, model_server, process, python_for_models
 from mlops_infra.client.api import EndpointOptions, Options
 from mlops_infra.client.serving import releases, rollback
-from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.web import RequestError, request
 from mlops_infra.pod.contract.endpoints import PERMIT, PERMIT_VOLUME, SERVES
@@ -37,13 +36,13 @@ DEPLOYMENT, SERVICE = "deployments/serve-loan", "services/serve-loan"
 @pytest.fixture(scope="module")
 def models(tmp_path_factory):
     """The folder and the server's port of each kind of model."""
-    python = environment(
-        "models", ("mlflow-skinny==3.18.0", *SERVER_PACKAGES, "pyarrow", "scipy", "scikit-learn", "skops")
-    )
+    python = python_for_models()
     folder = tmp_path_factory.mktemp("models")
     subprocess.run([python, Path(__file__).with_name("loan_models.py"), folder, *KINDS], check=True, cwd=folder)
     with ExitStack() as stack:
-        yield {kind: (folder / kind, stack.enter_context(model_server(python, folder / kind))[1]) for kind in KINDS}
+        log = stack.enter_context((folder / "log").open("w"))
+        servers = {kind: stack.enter_context(model_server(python, folder / kind, stderr=log)) for kind in KINDS}
+        yield {kind: (folder / kind, port) for kind, (_, port) in servers.items()}
 
 
 class Endpoint:
@@ -143,6 +142,16 @@ def test_bad_models_are_rejected_at_night_with_the_requests_of_earlier_days(loan
         assert "POST ingresses" not in loan.platform.kubernetes.requests
         assert "again, which was rejected" in loan.release(kind, keep=True)[1]
     assert not any((gateway.folder / "permit").read_text() for gateway in loan.gateways.values())
+
+
+def test_no_replica_logs_the_values_of_a_replayed_request(loan, models):
+    loan.release("good")
+    loan.call(STUDENT)
+    log = models["failing"][0].with_name("log")
+    earlier = log.read_text()
+    loan.release("failing")
+    added = log.read_text().removeprefix(earlier)
+    assert "ValueError" in added and "student" not in added
 
 
 def test_an_intended_change_is_accepted_but_a_failure_only_by_name(loan):

@@ -73,7 +73,7 @@ def trials_of(session: Session, run: Run) -> list[Trial]:
 
 @dataclass
 class Submission:
-    """A run before it starts. `code` is new code, and `locks` has the versions of the run that it repeats."""
+    """A run before it starts. `code` is new code, and `locks` has artifacts by name, such as a run's versions."""
 
     session: Session
     recipe: Recipe

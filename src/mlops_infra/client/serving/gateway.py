@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Literal
 
-from mlops_infra.pod.contract.names import ADMIN_SOCKET, GATEWAY_PORT, KEY_MAP, LOADED, LOG_SOCKET
+from mlops_infra.pod.contract.names import ADMIN_SOCKET, GATEWAY_PORT, KEY_MAP, LOADED, LOG_SOCKET, REPLAY_HEADER
 from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.serving import sample
 from mlops_infra.pod.serving.request_log import FORMAT
@@ -241,6 +241,7 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
         # Only an engine's events are counted: those of another program may have any size.
         rules.append("http-request set-var(txn.tokens) int(0)")
     rules += [
+        f"http-request del-header {REPLAY_HEADER}",
         f"acl is_too_large req.hdr_val(content-length) gt {MOST_MEBIBYTES * 2**20}",
         f"http-request return status 413 {_error(_TOO_LARGE, program)} if is_too_large",
         "http-request set-var(txn.second) date",

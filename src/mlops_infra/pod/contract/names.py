@@ -49,6 +49,8 @@ CHECKS = "checks.json"
 """The artifact of a release with the requests of --check."""
 ENDPOINT_KEY = "MLOPS_ENDPOINT_KEY"
 """The variable of a release with the default key, if it can ask the served version only through its gateway."""
+REPLAY_HEADER = "mlops-replay"
+"""It tells the program that a request is a replay, and comes from no caller."""
 BATCH_HINT = "with --batch"
 """How the line in a replica's log begins that a release passes on."""
 

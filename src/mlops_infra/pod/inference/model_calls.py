@@ -16,6 +16,7 @@ class Request(NamedTuple):
     body: bytes
     content_type: str = "application/json"
     is_v2: bool = False
+    is_replay: bool = False
 
 
 class Answer(NamedTuple):
@@ -44,6 +45,7 @@ class Call:
     encode: Callable[[Any], str]
     methods: tuple[str, ...] = ()
     """Those to call in place of `predict`. Then `encode` gets their results by name."""
+    is_replay: bool = False
 
 
 def as_valid_json(text: str) -> str:

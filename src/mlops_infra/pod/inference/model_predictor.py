@@ -13,9 +13,10 @@ import re
 import resource
 import sys
 import time
+import traceback
 from collections import defaultdict
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -133,11 +134,14 @@ class Predictor:
 
     def _read(self, request: Request) -> Call:
         try:
-            return self.v2.read(request) if request.is_v2 else self._invocations.read(request)
+            call = self.v2.read(request) if request.is_v2 else self._invocations.read(request)
         except RefusedError:
             raise
         except Exception as error:
             raise RefusedError(400, f"{type(error).__name__}: {error}") from None
+        if request.is_replay:
+            return replace(call, is_replay=True)
+        return call
 
     def _predict(self, call: Call) -> Answer:
         try:
@@ -145,7 +149,7 @@ class Predictor:
         except (Exception, SystemExit) as error:
             if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE" or "enforce schema" in str(error):
                 return Answer.error(400, f"{type(error).__name__}: {error}")
-            return _failure(error)
+            return _failure(call, error)
         return _encoded(call, result)
 
 
@@ -155,11 +159,16 @@ def _encoded(call: Call, result: Any) -> Answer:
     except RefusedError as error:
         return error.answer
     except Exception as error:
-        return _failure(error)
+        return _failure(call, error)
 
 
-def _failure(error: BaseException) -> Answer:
-    _LOG.error("the model has failed", exc_info=error)
+def _failure(call: Call, error: BaseException) -> Answer:
+    if call.is_replay:
+        # The exception's text may quote a caller's request.
+        place = "".join(traceback.format_tb(error.__traceback__))
+        _LOG.error("the model has failed on a replayed request\n%s%s", place, type(error).__name__)
+    else:
+        _LOG.error("the model has failed", exc_info=error)
     return Answer.error(500, f"The model has failed: {type(error).__name__}: {error}")
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.metrics import MetricsHandler, MetricsServer
+from mlops_infra.pod.contract.names import REPLAY_HEADER
 from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.serving.exchange import INVOCATIONS, Request, send
 from mlops_infra.pod.serving.sample import Sample, requests_in
@@ -76,7 +77,8 @@ class ReplayPages:
 
     def _send(self, asked: Json) -> Json:
         request = Request.from_json(asked["request"])
-        return send("localhost", self._gateway.port, request, {"Host": asked["host"]}, asked["seconds"]).to_json()
+        headers = {"Host": asked["host"], REPLAY_HEADER: "1"}
+        return send("localhost", self._gateway.port, request, headers, asked["seconds"]).to_json()
 
 
 class HelperServer(MetricsServer):
