@@ -110,7 +110,9 @@ if __name__ == "__main__":
     save("dated", Dated())
     save("chat", Chat())
     params = [ParamSpec("scale", "double", 2.0), ParamSpec("form", "string", "table")]
-    save("rows", Rows(), [ColSpec("double", "x")], params, input_example=pd.DataFrame({"x": [1.0]}))
+    # MLflow logs a parameter of the example also if the signature lacks it.
+    example = (pd.DataFrame({"x": [1.0]}), {"undeclared": 1})
+    save("rows", Rows(), [ColSpec("double", "x")], params, input_example=example)
     table = {
         "id": [1, 2],
         "double": [0.5, None],

@@ -89,6 +89,8 @@ def test_only_a_model_that_had_lenient_conversions_has_them_after_renewals(platf
     deployment = serve("0.4")
     assert lenient in variables(renewed(deployment))
     assert variables(renewed(renewed(deployment))).count(lenient) == 1
+    deployment["spec"]["template"]["metadata"]["labels"][PROGRAMS] = "0.5.0"
+    assert lenient in variables(renewed(deployment))
     deployment["spec"]["template"]["metadata"]["labels"][PROGRAMS] = "0.6.0"
     assert lenient not in variables(renewed(deployment))
 

@@ -6,6 +6,7 @@ import pytest
 
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.client.serving.checks import read_checks
+from mlops_infra.pod.serving import replay_verdict
 from mlops_infra.pod.serving.differences import compare, paired, rows_in, unsteady_fields
 from mlops_infra.pod.serving.exchange import Answer, Request
 from mlops_infra.pod.serving.replay_requests import shortened
@@ -76,6 +77,11 @@ def test_tensors_are_compared_by_rows_without_the_version():
     assert str(compare(paired(answer("1", [1, 0, 0, 1]), answer("2", [1, 0, 1, 0])), set())).startswith("1 of 2")
 
 
+@pytest.fixture(autouse=True)
+def _no_pause(monkeypatch):
+    monkeypatch.setattr(replay_verdict, "_PAUSE", 0)
+
+
 def verdict_on(*answers, is_model=True):
     baseline = ask_served([call(a=1)], lambda *_: Answer(200, b"{}"), compares=False)
     given = iter(answers * 3)
@@ -99,6 +105,12 @@ def test_a_refusal_is_quoted_only_if_it_has_no_values(error, shown):
 def test_one_failure_is_no_verdict_but_a_failed_stream_is():
     assert verdict_on(Answer(503), Answer(200)).failures() == ""
     assert "an error event" in verdict_on(Answer(200, b'data: {}\n\ndata: {"error": {"message": "x"}}\n\n')).failures()
+
+
+def test_only_overload_may_be_an_outage():
+    assert verdict_on(Answer(429), Answer(503)).may_be_outage
+    assert not verdict_on(Answer(0)).may_be_outage
+    assert not verdict_on(Answer(500)).may_be_outage
 
 
 def test_a_language_model_is_asked_for_few_tokens():

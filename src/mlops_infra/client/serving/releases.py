@@ -47,8 +47,10 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
 from mlops_infra.pod.contract.endpoints import ENDPOINT, knows_replay
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
+from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS, STRICT_SINCE
 from mlops_infra.pod.contract.names import CHECKS, ENDPOINT_KEY
 from mlops_infra.pod.contract.order import Rollout
+from mlops_infra.pod.contract.programs_release import has_older_programs
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import ROUTING
 
@@ -187,6 +189,8 @@ class NewVersion:
         self.plan()
         if self.serving.options.get("image"):
             submission.pin_image(_ACCOUNT_OF_REPLICAS)
+        if self.serving.program == "model":
+            self._say_if_stricter()
         if self.serving.replaces:
             submission.say(f"{self.serving.name} will not answer between the old version's end and the new one's start")
         # Not among the artifacts of the run, which somebody may delete.
@@ -218,6 +222,16 @@ class NewVersion:
         if session.tracking.server.ca_file:
             curl += f" --cacert {shlex.quote(str(ca_copy()))}"
         return f"{curl} {shlex.quote(url_of(session, name) + path)}{body}"
+
+    def _say_if_stricter(self) -> None:
+        """Says so if the served model has MLflow's conversions, and the new one will not."""
+        running = _running(self.submission.session, self.serving.name)
+        if running is None or LENIENT_INPUTS in self.submission.recipe.env:
+            return
+        template = running["spec"]["template"]
+        variables = [variable["name"] for variable in template["spec"]["containers"][0].get("env", ())]
+        if LENIENT_INPUTS in variables or has_older_programs(template, than=STRICT_SINCE):
+            self.submission.say(f"a new version refuses 3.7 for a whole number, unless it has --env {LENIENT_INPUTS}=1")
 
     def _grpcurl_line(self) -> str:
         session, name, line = self.submission.session, self.serving.name, "grpcurl"

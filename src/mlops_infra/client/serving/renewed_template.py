@@ -22,10 +22,10 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper
-from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
+from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS, STRICT_SINCE
 from mlops_infra.pod.contract.names import KEY_MAP
 from mlops_infra.pod.contract.order import Gpus
-from mlops_infra.pod.contract.programs_release import PROGRAMS
+from mlops_infra.pod.contract.programs_release import has_older_programs
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.folder_mounts import mounted_folders
 from mlops_infra.pod.jobs.objects import model_server, own_program
@@ -55,7 +55,7 @@ def renewed_template(session: Session, deployment: Json, say: Callable[[str], No
     if version.serving.program == "model":
         server = spec["containers"][0]
         server["command"] = model_server(server["command"][-1])
-        if PROGRAMS not in old["metadata"]["labels"]:
+        if has_older_programs(old, than=STRICT_SINCE):
             _keep_lenient_inputs(server, version, say)
     fetch = spec["initContainers"][0]
     if has_helper(old):
@@ -159,7 +159,7 @@ def _keep_program(old: Json, new: Json) -> None:
 
 
 def _keep_lenient_inputs(server: Json, version: Version, say: Callable[[str], None]) -> None:
-    """The releases that did not label their programs had MLflow's conversions. Later renewals keep the variable."""
+    """Its callers may rely on MLflow's conversions. Later renewals keep the variable."""
     server["env"] = _merged(server["env"], [{"name": LENIENT_INPUTS, "value": "1"}], "name")
     name = version.serving.name
     again = f"mlops serve {version.recipe.tags['mlops.command']} --name {name} --keep --allow-repeat {version.id}"

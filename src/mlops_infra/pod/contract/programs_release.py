@@ -14,10 +14,10 @@ RENEWING = "mlops/renewing"
 """The annotation of a Deployment with the version whose renewal has begun, but was not seen to end."""
 
 
-def has_older_programs(pod: Mapping[str, Any]) -> bool:
+def has_older_programs(pod: Mapping[str, Any], than: str = RELEASE) -> bool:
     """Whether a pod or a pod template is of an earlier release. A label in an unknown form is that of a later one."""
     release = pod["metadata"].get("labels", {}).get(PROGRAMS, "0")
-    return bool(re.fullmatch(r"[0-9]+(\.[0-9]+)*", release)) and _numbers(release) < _numbers(RELEASE)
+    return bool(re.fullmatch(r"[0-9]+(\.[0-9]+)*", release)) and _numbers(release) < _numbers(than)
 
 
 def is_schedule_outdated(cron_job: Mapping[str, Any]) -> bool:

@@ -15,7 +15,7 @@ import sys
 import time
 import traceback
 from collections import defaultdict
-from collections.abc import Hashable, Sequence
+from collections.abc import Collection, Hashable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -68,6 +68,11 @@ class Predictor:
         self._form_of = partial(model_batches.form_of, has_nested_columns=is_nested)
         self._fits: dict[Hashable, bool] = {}
         self._is_batching = served.batch > 1
+
+    @property
+    def params(self) -> Collection[str]:
+        """The names of the parameters in the model's signature."""
+        return self._methods.params.keys()
 
     def answer_all(self, requests: Sequence[Request]) -> list[Answer]:
         if len(requests) == 1:
@@ -204,14 +209,21 @@ def load(served: ServedModel) -> Loaded:
     seconds = 0.0
     _loaded.append(predictor)
     if _EXAMPLE.exists():
-        example = Request(_EXAMPLE.read_bytes())
-        (answer,), seconds = timed(predictor, [example])
+        (answer,), seconds = timed(predictor, [_example_for(predictor)])
         if answer.status != 200:
             raise StartError(f"the model fails on its input example: {json.loads(answer.body)['error']}")
     if served.gpus:
         _check_gpu()
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     return Loaded(predictor.v2.description(), mlflow.__version__, seconds, peak, _anonymous_memory())
+
+
+def _example_for(predictor: Predictor) -> Request:
+    """MLflow also logs the parameters that the signature lacks, which a request must not have."""
+    example = json.loads(_EXAMPLE.read_bytes())
+    if isinstance(example, dict) and isinstance(example.get("params"), dict):
+        example["params"] = {name: value for name, value in example["params"].items() if name in predictor.params}
+    return Request(json.dumps(example).encode())
 
 
 def _anonymous_memory() -> int:
@@ -236,7 +248,7 @@ def batch_hint() -> str:
     """Returns the line that suggests --batch, if that would help with the model's example."""
     if not _EXAMPLE.exists():
         return ""
-    example = Request(_EXAMPLE.read_bytes())
+    example = _example_for(_loaded[0])
     if timed(_loaded[0], [example])[1] > _SLOWEST_TRIAL or (gain := _loaded[0].batch_gain(example)) < _WORTH_A_HINT:
         return ""
     return (

@@ -20,10 +20,13 @@ _LONGEST_REASON = 400
 
 
 class CondemnedError(RunError):
-    """A version is rejected for its answers. `excuse` is the option that would have accepted them, if there is one."""
+    """A version is rejected for its answers. `excuse` is the option that would have accepted them, if there is one.
 
-    def __init__(self, why: str, remedy: str = CORRECT_IT, excuse: str = "") -> None:
-        super().__init__(f"The new version is rejected: {why}.", remedy)
+    `why` is stored where more people can read it than a log, so only `explained` may quote one.
+    """
+
+    def __init__(self, why: str, remedy: str = CORRECT_IT, excuse: str = "", explained: str = "") -> None:
+        super().__init__(f"The new version is rejected: {explained or why}.", remedy)
         self.why = why[:_LONGEST_REASON]
         self.excuse = excuse
 

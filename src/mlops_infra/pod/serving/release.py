@@ -145,6 +145,8 @@ class Release:
                 f"nothing has changed: this is served already, as version {served.version}. "
                 f"To restart its replicas, add --allow-repeat {served.version}"
             )
+            if self.rollout.has_checks:
+                self.log.say("the requests of --check were not sent, because there is no new version")
             return False
         if error := why_not_again(own, running, self.rollout):
             self._forget(self.template)
@@ -166,7 +168,7 @@ class Release:
     def _is_intact(self, template: Json) -> bool:
         answers = ready_among(Replicas(self.job.api, self.name, version_of(template)).new()) > 0
         has_objects = all(self.job.api("GET", f"{kind}/{self.name}") for kind in self.serving)
-        return answers and has_objects and self._is_stored(template)
+        return answers and has_objects and not is_held_back(self.job.api, self.name) and self._is_stored(template)
 
     def _is_stored(self, template: Json) -> bool:
         notes = template["metadata"]["annotations"]

@@ -13,7 +13,7 @@ from mlops_infra.pod.common.web import RequestError, unavailable
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.serving.content import Content
 from mlops_infra.pod.serving.exchange import Answer, Request
-from mlops_infra.pod.serving.rejections import ALLOW_DIFFERENT, CORRECT_IT, CondemnedError, rejections_of
+from mlops_infra.pod.serving.rejections import ALLOW_DIFFERENT, ALLOW_SLOWER, CORRECT_IT, CondemnedError, rejections_of
 from mlops_infra.pod.serving.replay_access import Access, access_to
 from mlops_infra.pod.serving.replay_requests import distinct, shortened, stored_checks, stored_example
 from mlops_infra.pod.serving.replay_verdict import Ask, Baseline, Verdict, ask_new, ask_served, is_refusal
@@ -137,8 +137,8 @@ class Replay:
         if not (self._has_sample and Content.of(served).is_model):
             return []
         for replica in replicas:
-            if replica.knows_replay:
-                return [request for request in replica.requests if request.origin]
+            if examples := [request for request in replica.requests if request.origin]:
+                return examples
         path = served["metadata"]["annotations"][STORED]
         return self._waiting.when_possible(lambda: stored_example(self._tracking, path))
 
@@ -159,6 +159,9 @@ class Replay:
 
     def _judge_statuses(self, verdict: Verdict) -> None:
         if failures := verdict.failures():
+            if verdict.may_be_outage:
+                remedy = f"Run `mlops serve` again when it can answer. If it is only slow, add {ALLOW_SLOWER}."
+                raise RunError(f"The new version is rejected: {failures}.", remedy)
             if not self._accepts_failures:
                 anyway = f"--allow-repeat {self._job.id} {ALLOW_DIFFERENT}"
                 remedy = f"Correct it. If no caller sends such requests any more, add {anyway}"

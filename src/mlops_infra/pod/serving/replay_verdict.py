@@ -22,6 +22,9 @@ _SECONDS_FOR_NEW = 240
 _SHORTEST_PATIENCE = 30
 _SLOWER = 5
 _TRIES = 3
+_PAUSE = 2
+_SAY_NOTHING = (0, 429, 503)
+"""The statuses of a program that is silent or overloaded, which may pass."""
 _FEWEST_REPETITIONS = 20
 """A few answers of a random model may well repeat themselves once."""
 
@@ -43,7 +46,11 @@ def is_success(answer: Answer) -> bool:
 
 
 def is_refusal(answer: Answer) -> bool:
-    return 400 <= answer.status < 500
+    return 400 <= answer.status < 500 and answer.status not in _SAY_NOTHING
+
+
+def _is_failure(answer: Answer) -> bool:
+    return not is_success(answer) and not is_refusal(answer)
 
 
 @dataclass
@@ -92,8 +99,7 @@ def _answers_in_time(requests: Sequence[Request], ask: Ask) -> dict[Request, Ans
             answer = ask(request, _SECONDS_FOR_SERVED)
         except RequestError:
             break
-        # An overloaded program has said nothing about this request.
-        if answer.status not in (0, 429, 503):
+        if answer.status not in _SAY_NOTHING:
             answers[request] = answer
     return answers
 
@@ -117,8 +123,15 @@ class Verdict:
     def answered(self) -> int:
         return sum(map(is_success, self.answers.values()))
 
+    @property
+    def may_be_outage(self) -> bool:
+        """Whether all its failures may pass by themselves. Hanging where the served version answers is none."""
+        failed = {request: answer.status for request, answer in self.answers.items() if _is_failure(answer)}
+        hangs = any(not status and request in self.baseline.answers for request, status in failed.items())
+        return not hangs and all(status in _SAY_NOTHING for status in failed.values())
+
     def failures(self) -> str:
-        return self._describe("fails on", lambda answer: not is_success(answer) and not is_refusal(answer))
+        return self._describe("fails on", _is_failure)
 
     def refusals(self) -> str:
         return self._describe("refuses", is_refusal)
@@ -162,6 +175,8 @@ def ask_new(baseline: Baseline, ask: Ask, *, is_model: bool, allows_slower: bool
             answers[request] = ask(request, patience)
             if is_success(answers[request]) or time.monotonic() > end:
                 break
+            if answers[request].status in _SAY_NOTHING:
+                time.sleep(_PAUSE)
         if time.monotonic() > end:
             break
     return Verdict(baseline, answers, is_model)

@@ -119,7 +119,8 @@ class Watch:
     def _condemn_if(self, replicas: Replicas, why: str, remedy: str = CORRECT_IT, excuse: str = "") -> None:
         """Raises CondemnedError if its answers give a reason."""
         if why:
-            raise CondemnedError(self._explain(replicas, why), remedy, excuse)
+            # The brackets may hold a program's last words.
+            raise CondemnedError(why.partition(" (")[0], remedy, excuse, self._explain(replicas, why))
 
     def _explain(self, replicas: Replicas, why: str) -> str:
         """Returns the reason with the error in a replica's log, and adds that log to its own."""
