@@ -14,7 +14,7 @@ from mlops_infra.builds.golang import GoProgram, Toolchain, build, find_go, libr
 from mlops_infra.builds.images import ImageMaker
 from mlops_infra.builds.packages import containerd_package, kubernetes_packages
 from mlops_infra.builds.recipes import recipes
-from mlops_infra.builds.traefik import TRAEFIK_GO, build_traefik, traefik_recipe
+from mlops_infra.builds.traefik import build_traefik, traefik_recipe
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.deb import Deb
 from mlops_infra.mirror.debian import BASE_CODENAME, closure, ingredients
@@ -106,8 +106,8 @@ class _Source:
             one.name not in built and not self.cache.has(one.name, one.recipe(self.toolchain))
             for one in replace(self, plan=plan)._programs()
         )
-        traefik_go = find_go(self.cache, self.say, TRAEFIK_GO) if "traefik" in plan.components else None
-        if traefik_go and not self.cache.has("traefik", traefik_recipe(plan.versions.traefik, traefik_go)):
+        has_traefik = "traefik" in plan.components
+        if has_traefik and not self.cache.has("traefik", traefik_recipe(plan.versions.traefik, self.toolchain)):
             missing += 1
         compiling = Compiling(self.say, missing)
 
@@ -120,9 +120,9 @@ class _Source:
             plan = with_images_of(built["kubernetes"] / "kubeadm", plan)
         others = [one for one in replace(self, plan=plan)._programs() if one.name not in built]
         built |= {one.name: made(one) for one in others}
-        if traefik_go:
+        if has_traefik:
             compiled = partial(compiling.one_more, "traefik")
-            built["traefik"] = build_traefik(plan.versions.traefik, self.cache, traefik_go, self.say, compiled)
+            built["traefik"] = build_traefik(plan.versions.traefik, self.cache, self.toolchain, self.say, compiled)
         self.say.count("", 0, 0)  # ends the count of programs
         return built
 

@@ -16,11 +16,9 @@ from mlops_infra.builds.golang import Toolchain, copy_module
 from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.progress import MirrorError, Say
 
-__all__ = ["TRAEFIK_GO", "build_traefik", "traefik_recipe"]
+__all__ = ["build_traefik", "traefik_recipe"]
 
 MODULE = "github.com/traefik/traefik/v3"
-TRAEFIK_GO = (1, 27, 0)
-"""The oldest Go that compiles it, from the go.mod of 3.7.23."""
 _LEGO = "github.com/go-acme/lego/v5"
 _EXTENSIONS = "github.com/traefik/traefik/dynamic/ext"
 _FORKS = {
@@ -89,6 +87,6 @@ def _stand_in(version: str, sources: dict[str, str], toolchain: Toolchain, work:
     extensions = work / "ext"
     extensions.mkdir()
     (extensions / "stand_in.go").write_text(sources["traefik-ext.go"])
-    (extensions / "go.mod").write_text(f"module {_EXTENSIONS}\n\ngo 1.26\n")
+    (extensions / "go.mod").write_text(f"module {_EXTENSIONS}\n\ngo 1.27\n")
     for name, there in ((_LEGO, "./lego"), (_EXTENSIONS, "./ext")):
         toolchain.output("mod", "edit", f"-replace={name}={there}", cwd=work, what=f"replace the module {name}")

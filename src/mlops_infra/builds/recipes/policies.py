@@ -26,13 +26,8 @@ def _program(version: str) -> GoProgram:
         commands={"kube-router": f"{_MODULE}/cmd/kube-router"},
         own=("github.com/vishvananda/", "sigs.k8s.io/knftables", "github.com/moby/"),
         stamps={f"{_MODULE}/pkg/version.Version": f"v{version}"},
-        required_go=(1, 27, 0),
-        edits=(
-            # With the Go of the other programs it shares their compiled libraries.
-            ("go.mod", r"\ngo 1\.27\.0\n", "\ngo 1.26\n"),
-            # Only its router, which is off, calls the SDK of AWS, the largest part of the build.
-            ("pkg/controllers/routing/aws.go", r"(?s).+", _WITHOUT_AWS),
-        ),
+        # Only its router, which is off, calls the SDK of AWS, the largest part of the build.
+        edits=(("pkg/controllers/routing/aws.go", r"(?s).+", _WITHOUT_AWS),),
     )
 
 
