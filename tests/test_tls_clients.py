@@ -90,20 +90,11 @@ def test_no_client_bypasses_our_context():
 
 
 @pytest.fixture(autouse=True)
-def _as_on_python_3_13(monkeypatch):
-    """Gives an older Python the flags of 3.13, and takes away the CAs and proxies of the developer's shell."""
+def _without_the_shells_settings(monkeypatch):
+    """Takes away the CAs and proxies of the developer's shell."""
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    create = ssl.create_default_context
-
-    def create_strict(*arguments, **options):
-        context = create(*arguments, **options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    if sys.version_info < (3, 13):
-        monkeypatch.setattr(ssl, "create_default_context", create_strict)
 
 
 MODEL = json.dumps({"sha": "a" * 40, "siblings": []}).encode()

@@ -20,6 +20,9 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make test
 
   one-server:
@@ -36,6 +39,9 @@ jobs:
           sudo apt-get purge -qy docker-ce containerd.io
           sudo rm -rf /etc/containerd /var/lib/containerd /var/lib/docker
           chmod go-w "$HOME"
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Install a platform, and test it
         # The key of pkgs.k8s.io expired on 2026-12-29.
         run: python3 examples/one-server/prove.py --yes --set 'host.accept_expired_keys=[kubernetes]'

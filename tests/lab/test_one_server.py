@@ -55,6 +55,8 @@ ADDRESS = "10.119.60.11"
 BRIDGE = "10.119.60.1"
 DOMAIN = "ml.example.test"
 HOME = f"/home/{USER}"
+PYTHON = Path(sys.base_prefix).resolve()
+"""The folder of the tests' Python. The server gets a copy, in place of the one that uv would download."""
 OF_THE_KERNEL = ("host", "containerd", "kubelet", "kubeadm", "lb")
 """The sections of the lab's overlay that a host needs because it is a container."""
 OWN_DAY = os.environ.get("MLOPS_INFRA_TEST_PROJECT")
@@ -116,7 +118,7 @@ def fill_mirror(lab, extra):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     packages = (*project["dependencies"], *project["optional-dependencies"]["s3"])
     build_shared_mirror(lab.config, *extra)
-    shown(*PROGRAM, "mirror", "add", *(f"--package={package}" for package in packages), env=lab.environment)
+    shown(*PROGRAM, "mirror", "add", "--python=3.14", *(f"--package={one}" for one in packages), env=lab.environment)
     shown(*PROGRAM, "mirror", "add", "--package=six", f"--project={PROJECT}", env=lab.environment)
 
 
@@ -133,6 +135,9 @@ def set_up_like_a_provider(server):
         f"echo {shlex.quote(debian_sources('trixie', keyring))} >/etc/apt/sources.list.d/debian.sources; "
         f"{apt} update --error-on=any; {apt} install --no-install-recommends python3 {DRIVER_PACKAGE} >/dev/null"
     )
+    with subprocess.Popen(["tar", "--create", "--directory", PYTHON, "."], stdout=subprocess.PIPE) as packed:
+        server.as_root(f"mkdir -p {PYTHON} && tar --extract --directory {PYTHON}", stdin=packed.stdout)
+    server.as_root("echo export SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt >/etc/profile.d/system-cas.sh")
 
 
 @pytest.fixture(scope="module", params=["direct", "proxy"])
@@ -201,7 +206,9 @@ def test_the_proof_passes(server, tmp_path):
     server.as_user("rm -f mlops-proof/cluster.yaml")
     try:
         server.as_user(
-            shlex.join(["python3", "prove.py", "--yes", "--wheel", wheel.name, *options_of_the_proof(server)])
+            shlex.join(
+                [f"{PYTHON}/bin/python3", "prove.py", "--yes", "--wheel", wheel.name, *options_of_the_proof(server)]
+            )
         )
     finally:
         say(f"the report is {server.get(f'{HOME}/mlops-proof/report.md', server.folder)}")
@@ -270,7 +277,7 @@ def test_the_commands_of_the_first_tutorial(server):
         return {section: document[section] for section in ("versions", "hosts", "ingress", "ml", "workbench")}
 
     install, init, *administration, look, train, pull, page = indented_commands(TUTORIAL)
-    assert install == "pipx install ."
+    assert install == "uv tool install --python 3.14 ."
     server.as_user("rm -rf empty project mlops-proof/ada.kubeconfig*; mkdir empty project")
     run_in("empty", init)
     assert platform_in("empty") == platform_in("mlops-proof")

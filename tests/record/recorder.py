@@ -125,7 +125,7 @@ class Recorder:
         # The tests start the programs of the checkout again and again.
         try:
             has_changed = test.fingerprint() != self.fingerprints[test.item.nodeid]
-        except (OSError, SyntaxError):
+        except OSError, SyntaxError:
             has_changed = True
         if has_changed:
             return "the code that it covers has changed during the run"

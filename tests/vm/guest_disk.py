@@ -13,7 +13,6 @@ from mlops_infra.cache import cache_directory
 from mlops_infra.lab.requirements import PROGRAMS
 
 CODENAME = "trixie"
-PYTHON = "3.13"
 USER = "admin"
 ADDRESS, GATEWAY, PREFIX = "10.77.0.10", "10.77.0.1", 24
 

@@ -13,7 +13,7 @@ import pytest
 import mlops_infra
 from mlops_infra.lab.rootfs import DEBIAN_13, ensure_rootfs
 from vm.guest import Guest, running
-from vm.guest_disk import PYTHON, link_tree, run
+from vm.guest_disk import link_tree, run
 
 pytestmark = [pytest.mark.vm, pytest.mark.timeout(2 * 3600), pytest.mark.covers("lab")]
 
@@ -41,11 +41,14 @@ def guest(wheel: Path, mirror: Path, smallest: str, tmp_path_factory: pytest.Tem
 
     def fill(root: Path) -> None:
         wheels = root / "wheels"
-        download = ("download", "--only-binary=:all:", f"--python-version={PYTHON}", f"--dest={wheels}")
+        download = ("download", "--only-binary=:all:", f"--dest={wheels}")
         run(sys.executable, "-m", "pip", *download, "pip", wheel)
         pip = f"/wheels/{next(wheels.glob('pip-*')).name}/pip"
         inside = ("env", "--ignore-environment", "PATH=/usr/sbin:/usr/bin", "chroot", root)
-        run(*inside, "python3", "-m", "venv", "--without-pip", "/opt/venv")
+        # Debian's Python is too old, so the guest gets a copy of that of the tests.
+        python = Path(sys.base_prefix).resolve()
+        shutil.copytree(python, root / python.relative_to("/"), symlinks=True)
+        run(*inside, python / "bin/python3", "-m", "venv", "--without-pip", "/opt/venv")
         run(*inside, "/opt/venv/bin/python", pip, "install", "--no-index", "--find-links=/wheels", "mlops-infra")
         shutil.rmtree(wheels)
         (root / "usr/local/bin/mlops-infra").symlink_to("/opt/venv/bin/mlops-infra")
@@ -77,7 +80,8 @@ def test_the_guest_is_a_stock_machine(guest: Guest, before: str) -> None:
 
 
 def test_the_check_of_make_demo_accepts_it_before_anything_is_installed(guest: Guest) -> None:
-    report = guest("cd src; python3 -c 'from mlops_infra.lab.requirements import demo_report; print(demo_report())'")
+    program = "from mlops_infra.lab.requirements import demo_report; print(demo_report())"
+    report = guest(f"cd src; /opt/venv/bin/python -S -c '{program}'")
     assert report.startswith("This machine can run the lab: 2 cores")
 
 

@@ -131,7 +131,7 @@ def addon_certificates(cluster: Cluster) -> dict[ApiObject, str]:
 def _in_secret(probe: ApiObject, secret: Mapping[str, Any], purpose: str) -> Certificate:
     try:
         end = expiry_of(secret["data"]["tls.crt"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         end = None
     return Certificate(CLUSTER, f"Secret {probe.namespace}/{probe.name}", end, purpose)
 

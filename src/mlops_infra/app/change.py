@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from mlops_infra.app.foreign_losses import Loss, losses_of, losses_text, new_losses
 from mlops_infra.app.platform import Platform, Proposal
@@ -23,10 +23,6 @@ from mlops_infra.engine.run import Engine
 from mlops_infra.errors import AbortedError
 
 __all__ = ["Person", "PlatformChange", "StaleTolerant", "apply_proposal", "change", "confirm_losses"]
-
-Planned = TypeVar("Planned")
-Result = TypeVar("Result")
-Result_co = TypeVar("Result_co", covariant=True)
 
 
 class Person(Protocol):
@@ -58,7 +54,7 @@ class Person(Protocol):
         """Shows the events of a run while it works."""
 
 
-class PlatformChange(Protocol[Planned, Result_co]):
+class PlatformChange[Planned, Result](Protocol):
     """One kind of change. `question`: empty where the person has agreed to it already, by the command line or as a
     part of a larger change."""
 
@@ -76,7 +72,7 @@ class PlatformChange(Protocol[Planned, Result_co]):
         """Raises InfraError where the change would do harm, or could not work."""
         return
 
-    def apply(self, platform: Platform, person: Person, planned: Planned) -> Result_co:
+    def apply(self, platform: Platform, person: Person, planned: Planned) -> Result:
         """Writes. Where nothing would change it only gives the result that says so."""
 
 
@@ -101,7 +97,9 @@ class AskingByPlan(Protocol):
     def question_for(self, planned: Any) -> str: ...
 
 
-def change(platform: Platform, person: Person, kind: PlatformChange[Planned, Result], *, word: str = "") -> Result:
+def change[Planned, Result](
+    platform: Platform, person: Person, kind: PlatformChange[Planned, Result], *, word: str = ""
+) -> Result:
     """Brings one change about and returns its result. `word`: what the person has to type instead of yes, where a yes
     out of habit would destroy too much.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of
@@ -16,11 +15,10 @@ from mlops_infra.transport.errors import explain
 
 __all__ = ["at_api", "on_first_master"]
 
-Answer = TypeVar("Answer")
 _NO_API = 69
 
 
-def on_first_master(
+def on_first_master[Answer](
     context: SiteContext, transport: Transport, ask: Callable[[Host, Session], Answer], failure: InfraError
 ) -> Answer:
     """The first answer. `ask` raises UnreachableError to pass a master over; any other error ends the search.

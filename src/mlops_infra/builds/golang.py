@@ -162,7 +162,7 @@ def _first_good(candidates: list[Path]) -> Toolchain | None:
 def _version(go: Path) -> str:
     try:
         text = subprocess.run([go, "version"], capture_output=True, text=True, timeout=30, check=True).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     match = re.search(r"go(\d+)\.(\d+)(?:\.(\d+))?\S*", text)
     return match.group() if match and tuple(int(part or 0) for part in match.groups()) >= OLDEST_GO else ""

@@ -33,7 +33,7 @@ def usable_source(probe: str = PROBE_URL, deadline: float = PROBE_SECONDS) -> Li
     """ "upstream" if the registry of Kubernetes is reachable from here, else "source"."""
     try:
         reply = httpx.head(probe, timeout=deadline, verify=client_context(), follow_redirects=True)
-    except (httpx.HTTPError, httpx.InvalidURL, ValueError):
+    except httpx.HTTPError, httpx.InvalidURL, ValueError:
         return "source"
     # A registry responds with 401 without a token; a proxy that denies access with 403 or 407.
     return "upstream" if reply.is_success or reply.status_code == 401 else "source"

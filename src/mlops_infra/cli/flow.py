@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from mlops_infra.cli.options import Options
 from mlops_infra.cli.parts import Part
@@ -33,8 +33,6 @@ __all__ = [
     "terminal_of",
     "unconnected",
 ]
-
-State = TypeVar("State")
 
 
 def plan(options: Options, *, part: Part | None = None, out_file: Path | None = None, **asked: Any) -> int:
@@ -99,7 +97,7 @@ def status(options: Options, *, part: Part) -> int:
     return ExitCode.UNREACHABLE if len(silent) >= len(hosts) else ExitCode.PARTLY
 
 
-def show(
+def show[State](
     options: Options,
     observe: Callable[[Platform], State],
     text: Callable[[State, Style], str],
@@ -116,7 +114,7 @@ def show(
     return state
 
 
-def apply(
+def apply[State](
     request: Request, terminal: Terminal, kind: PlatformChange[Any, State], shape: Callable[[State], dict[str, Any]]
 ) -> State:
     """Makes one change to the platform, and prints its result. Returns the result, for the exit code."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import typer
 from pydantic import TypeAdapter, ValidationError
@@ -19,7 +19,6 @@ from mlops_infra.terminal.console import write
 
 __all__ = ["ask_destination", "ask_hosts", "ask_name", "ask_optional", "parse_size"]
 
-T = TypeVar("T")
 _CHANNELS = dict.fromkeys(("slack", "msteams", "discord", "webhook"), "url") | {"pagerduty": "routing_key"}
 
 
@@ -57,7 +56,7 @@ def parse_size(said: str) -> str:
     return size
 
 
-def _ask(question: str, parse: Callable[[str], T]) -> T | None:
+def _ask[T](question: str, parse: Callable[[str], T]) -> T | None:
     """Asks again while `parse` raises ValueError."""
     while said := typer.prompt(question, default="", show_default=False).strip():
         try:

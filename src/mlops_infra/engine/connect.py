@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from mlops_infra.common.waiting import tries
 from mlops_infra.core import Emit, Event, EventKind, Facts, HostProblem, Probe, Unknown, https_url
@@ -31,8 +31,6 @@ __all__ = [
     "split_answers",
 ]
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 MAX_THREADS = 256
 QUERIES_AT_ONCE = 3
 _CACHE_NOT_READY = "storage is (re)initializing"
@@ -223,7 +221,7 @@ def observe_all(
     )
 
 
-def in_threads(work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+def in_threads[Item, Result](work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
     """The results of `work` for all items, with one thread each. When all have ended, the first exception is raised."""
     with ThreadPoolExecutor(MAX_THREADS, thread_name_prefix="host") as pool:
         futures = [pool.submit(work, item) for item in items]
@@ -239,7 +237,7 @@ def _observe_host(
     everything = frozenset(probes | claim.facts.keys()) if master else probes
     try:
         found = observe_patiently(wire, session, everything, api)
-    except (LinkLost, TruncatedAnswer):
+    except LinkLost, TruncatedAnswer:
         # An observation changes nothing, so it can be repeated once over a new connection.
         found = observe_patiently(wire, connections.reconnect(host), everything, api)
     if master:

@@ -55,7 +55,7 @@ def this_holder(run_id: str) -> Holder:
     since = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime())
     try:
         who = os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         who = f"uid {os.getuid()}"
     return Holder(who, f"{socket.gethostname()} pid {os.getpid()}", since, run_id)
 

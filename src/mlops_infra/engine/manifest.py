@@ -35,7 +35,7 @@ def read_manifest(facts: Facts) -> Manifest | None:
     try:
         found = json.loads(text)
         return Manifest(frozenset(map(str, found["owned"])), found["tool"], found["last_run"], found["cluster"])
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return None
 
 

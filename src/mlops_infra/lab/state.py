@@ -38,7 +38,7 @@ def load(path: Path = STATE_FILE) -> LabState | None:
     try:
         data = json.loads(path.read_text())
         return LabState(config=Path(data["config"]), twin=Twin.from_data(data["twin"]))
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

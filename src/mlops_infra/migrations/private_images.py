@@ -26,7 +26,7 @@ def repositories_of_teams(cluster: Cluster, catalogue: str) -> list[str]:
     """
     try:
         names = json.loads(catalogue)["repositories"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         names = None
     if names is None or len(names) >= CATALOGUE_PAGE:
         if cluster.ml.shared_images is not None:

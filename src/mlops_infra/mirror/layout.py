@@ -108,7 +108,7 @@ class MirrorLayout:
         """The contents of mirror.json; empty if there is no complete mirror."""
         try:
             noted = json.loads((self.root / "mirror.json").read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
         return noted if isinstance(noted, dict) else {}
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from mlops_infra.core import Activity, Emit, Event, EventKind
 from mlops_infra.errors import InfraError
@@ -14,8 +14,6 @@ from mlops_infra.errors import InfraError
 __all__ = ["BUILD_AGAIN", "Compiling", "MirrorError", "Say", "say_through", "silent"]
 
 BUILD_AGAIN = "mlops-infra mirror build; for the lab: mlops-infra --lab mirror build"
-
-_Item = TypeVar("_Item")
 
 
 class MirrorError(InfraError):
@@ -53,7 +51,7 @@ class Say:
     def count(self, counted: str, done: int, total: int) -> None:
         self._update(counted=counted, done=done, total=total)
 
-    def each(self, counted: str, items: Collection[_Item]) -> Iterator[_Item]:
+    def each[Item](self, counted: str, items: Collection[Item]) -> Iterator[Item]:
         """Yields the items, and counts those that are done."""
         for done, item in enumerate(items):
             self.count(counted, done, len(items))

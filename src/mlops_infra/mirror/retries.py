@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable
 from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
-from typing import TypeVar
 
 from mlops_infra.common.tls import CA_REMEDY, is_certificate_refused
 from mlops_infra.mirror.progress import MirrorError, Say
@@ -22,8 +21,6 @@ _LONGEST_PAUSE = 300.0
 _TEMPORARY_STATUSES = (408, 429, 500, 502, 503, 504, *range(520, 525))
 """Those from 520 on are Cloudflare's, for a server behind it that does not respond."""
 
-_Result = TypeVar("_Result")
-
 
 class _TemporaryError(MirrorError):
     """A failure that may pass. `retry_after` is the pause in seconds that the site asks for."""
@@ -31,7 +28,7 @@ class _TemporaryError(MirrorError):
     retry_after = 0.0
 
 
-def with_retries(attempt: Callable[[], _Result], say: Say) -> _Result:
+def with_retries[Result](attempt: Callable[[], Result], say: Say) -> Result:
     """Returns the result of the first attempt that succeeds. Raises MirrorError."""
     for usual_pause in PAUSES:
         try:

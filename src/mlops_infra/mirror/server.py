@@ -31,7 +31,7 @@ class _Process:
     def pid(self) -> int | None:
         try:
             noted = json.loads(self.pid_file.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return int(noted["pid"]) if _started(int(noted["pid"])) == noted["started"] else None
 

@@ -103,7 +103,7 @@ def read_member(host: str, output: bytes) -> EtcdMember | None:
             has_leader=bool(status.get("leader", 0)),
             errors=tuple(str(e) for e in status.get("errors") or ()),
         )
-    except (ValueError, KeyError, IndexError, TypeError):
+    except ValueError, KeyError, IndexError, TypeError:
         return None
 
 

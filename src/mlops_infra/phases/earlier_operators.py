@@ -48,5 +48,5 @@ def _grant_in(binding: Mapping[str, Any]) -> Mapping[str, Any]:
     """Returns the details of a binding's grant; nothing for one that has only our label."""
     try:
         return dict(json.loads(binding["metadata"]["annotations"][LABEL]))
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         return {}

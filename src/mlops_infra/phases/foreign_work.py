@@ -64,7 +64,7 @@ def foreign_work_of(host: str, facts: Facts) -> ForeignWork:
         containers |= dict(_inspected(line, values("gpu-file")) for line in values("docker"))
         starts = _starts(values("stat"), values("btime"))
         processes = tuple(_gpu_processes(values("open"), values("computes"), containers, starts))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return unreadable
     # A privileged container has GPUs without asking for them.
     busy = {process.container for process in processes}

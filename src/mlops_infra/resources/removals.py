@@ -148,7 +148,7 @@ def files_of(facts: Facts) -> Mapping[str, str]:
         if "files" in manifest:
             return {str(path): str(sha256) for path, sha256 in manifest["files"].items()}
         return {path: "" for owned in manifest.get("owned", ()) for path in _paths_of_id(str(owned))}
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         return {}
 
 

@@ -92,7 +92,7 @@ def _from_agent(path: Path) -> PKey | None:
     """The key in the SSH agent that matches the public key file next to `path`."""
     try:
         _, blob, *_ = Path(f"{path}.pub").read_text("utf-8").split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     agent = Agent()
     found: PKey | None = next((key for key in agent.get_keys() if key.get_base64() == blob), None)

@@ -66,7 +66,7 @@ def read_known_hosts(path: Path) -> dict[str, tuple[HostKey, ...]]:
 def _is_key(kind: str, blob: str) -> bool:
     try:
         raw = b64decode(blob, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return False
     return raw[4 : 4 + len(kind)] == kind.encode()
 

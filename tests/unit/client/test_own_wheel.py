@@ -21,7 +21,7 @@ from mlops_infra.client.own_wheel import REQUIREMENTS, write_client_wheel
 
 SOURCE = Path(mlops_infra.__file__).parents[1]
 PROJECT = tomllib.loads((SOURCE.parent / "pyproject.toml").read_text())["project"]
-PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
+PYTHONS = {"client": ("3.11", "3.12", "3.13", "3.14", "3.15"), "whole tool": ("3.14", "3.15")}
 LAPTOPS = (
     "x86_64-manylinux_2_28",
     "aarch64-manylinux_2_28",
@@ -128,16 +128,16 @@ def test_the_line_that_an_installed_wheel_prints_installs_mlops(wheel, tmp_path)
     assert f"{laptop}/tools/" in printed
 
 
-@pytest.fixture(scope="module", params=["client", "whole tool"])
+@pytest.fixture(scope="module", params=PYTHONS)
 def newest_releases(request, tmp_path_factory):
-    """A file with what installers choose on each system. They take the newest release even if it has no wheel."""
+    """A file with what installers choose, which is the newest release even if it has no wheel, and its Pythons."""
     requirements = REQUIREMENTS
     if request.param == "whole tool":
         requirements = (*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["s3"])
     folder = tmp_path_factory.mktemp("resolved")
     (folder / "wanted.txt").write_text("\n".join(requirements))
-    (folder / "chosen.txt").write_text(resolve(folder / "wanted.txt", PYTHONS[0], "--universal"))
-    return folder / "chosen.txt"
+    (folder / "chosen.txt").write_text(resolve(folder / "wanted.txt", PYTHONS[request.param][0], "--universal"))
+    return folder / "chosen.txt", PYTHONS[request.param]
 
 
 def resolve(requirements, python, *options):
@@ -146,9 +146,10 @@ def resolve(requirements, python, *options):
 
 
 @pytest.mark.tools
-@pytest.mark.parametrize("python", PYTHONS)
 @pytest.mark.parametrize("laptop", LAPTOPS)
-def test_installing_needs_no_compiler(newest_releases, laptop, python):
+def test_installing_needs_no_compiler(newest_releases, laptop):
+    chosen, pythons = newest_releases
     # The fixture has brought the index's lists of files into uv's cache.
     options = ("--python-platform", laptop, "--only-binary", ":all:", "--no-deps", "--offline")
-    assert "httpx-ws==" in resolve(newest_releases, python, *options)
+    for python in pythons:
+        assert "httpx-ws==" in resolve(chosen, python, *options), python

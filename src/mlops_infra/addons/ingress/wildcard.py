@@ -66,7 +66,7 @@ class Issued:
             if own["ca.crt"] != ca["tls.crt"] or f"*.{self.domain}" not in names_of(own["tls.crt"]):
                 return "to be issued"
             is_due = expiry_of(own["tls.crt"]) - datetime.now(UTC) < timedelta(days=_RENEWED)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return "to be issued"
         return "it expires soon" if is_due else ""
 

@@ -68,7 +68,7 @@ class SetPool(PlatformChange[PoolChange, PoolSet]):
         try:
             edited = platform.reread(phases=_PHASES, allow_readdress=self.wanted.allow_readdress)
             done = change(edited, person, ApplyPool(question=""))
-        except (InfraError, KeyboardInterrupt):
+        except InfraError, KeyboardInterrupt:
             replace_file(config, before)
             raise
         if done.run.exit_code is not ExitCode.DONE:

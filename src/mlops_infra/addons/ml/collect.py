@@ -86,5 +86,5 @@ def _ask(admin: StoreAdmin, command: str, shown: Sequence[str] = ()) -> Garbage:
         report = json.loads(said.splitlines()[-1])
         amounts = {kind: Amount(**amount) for kind, amount in report["deleted"].items()}
         return Garbage(amounts, tuple(report["problems"]), tuple(report["restored"]), tuple(report["items"]))
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         raise admin.error(f"MLflow's pod has answered with no report of this release: {said[-200:]!r}") from None

@@ -44,7 +44,7 @@ def grant_of(stored: Mapping[str, Any]) -> Grant | None:
     try:
         login, issued = Login.of(stored), datetime.fromisoformat(stored["metadata"]["creationTimestamp"])
         expires = datetime.fromtimestamp(int(login.expires), UTC)
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         return None
     return (
         Grant(login.id, login.person, login.role, expires, issued, is_partly_revoked=True, team=login.team)

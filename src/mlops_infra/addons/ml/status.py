@@ -139,7 +139,7 @@ def _teams(platform: Platform, cluster: Cluster) -> tuple[TeamStorage, ...] | No
     try:
         teams = json.loads(at_api(platform.context, platform.transport, script, InfraError(""), deadline=30))
         return tuple(TeamStorage(name, **teams[name]) for name in sorted(teams))
-    except (InfraError, ValueError, TypeError):
+    except InfraError, ValueError, TypeError:
         return None
 
 

@@ -95,7 +95,7 @@ class StoreAdmin:
         said = self.kubectl("get", *words, "-o", "json", f"--request-timeout={self._scaled(30)}s")
         try:
             return list(json.loads(said)["items"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise self.error(f"the answer to `kubectl get {' '.join(words)}` is not a list: {said[:200]!r}") from None
 
     def teams(self) -> tuple[str, ...]:

@@ -50,7 +50,7 @@ def parse_streaming(output: str) -> Streaming | Unknown:
         senders = status.get("replicationInfo", ())
         replicas = {one["applicationName"] for one in senders if one.get("state") == "streaming"}
         return Streaming(status["pod"]["metadata"]["name"], tuple(sorted(replicas & nodes.keys())), nodes)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return Unknown("the primary of PostgreSQL does not answer")
 
 

@@ -84,5 +84,5 @@ class Report:
                 caches = sorted((Cache(**cache) for cache in disk["caches"]), key=lambda cache: -cache.whole_size)
                 disks.append(CacheDisk(**disk | {"caches": tuple(caches)}))
             return cls(float(stored["time"]), tuple(disks))
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return None

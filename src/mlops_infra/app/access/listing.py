@@ -141,7 +141,7 @@ def _grant(binding: Mapping[str, Any], namespaces: tuple[str, ...]) -> Grant | N
         by, team = str(note.get("by", "")), str(note.get("team", ""))
         name, role, is_empty = str(note["for"]), str(note["role"]), not binding.get("subjects")
         return Grant(_id(binding), name, role, expires, issued, by, namespaces, is_partly_revoked=is_empty, team=team)
-    except (KeyError, ValueError, TypeError, AttributeError):
+    except KeyError, ValueError, TypeError, AttributeError:
         return None
 
 

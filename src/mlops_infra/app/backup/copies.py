@@ -134,7 +134,7 @@ class _DirectoryCopyStore(ABC):
         for _ in range(_ATTEMPTS - 1):
             try:
                 return self._run(command, stdin)
-            except (LinkLost, TimedOut):
+            except LinkLost, TimedOut:
                 self._session = None
         return self._run(command, stdin)
 

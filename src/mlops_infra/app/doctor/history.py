@@ -129,7 +129,7 @@ def load(site: Site) -> StoredDiagnosis | None:
             for one in stored["findings"]
         )
         return StoredDiagnosis(datetime.fromisoformat(stored["at"]), found)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

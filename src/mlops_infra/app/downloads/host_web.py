@@ -79,7 +79,7 @@ def _parsed(method: str, raw: bytes) -> HttpResponse | None:
     try:
         response.begin()
         return HttpResponse(response.status, {k.lower(): v for k, v in response.getheaders()}, response.read())
-    except (http.client.HTTPException, OSError, ValueError):
+    except http.client.HTTPException, OSError, ValueError:
         return None
 
 

@@ -186,7 +186,7 @@ class Rollout:
         try:
             with ended_by_sigterm():
                 yield
-        except (InfraError, KeyboardInterrupt, _StoppedError):
+        except InfraError, KeyboardInterrupt, _StoppedError:
             with suppress(_StoppedError):
                 self._give_back(leaving, leaving.hosts if self.runs else ())
             raise
@@ -232,7 +232,7 @@ class Rollout:
             if not self.allowed.pods:
                 raise
             self.person.note(f"warning: {error.brief}, so the drain interrupts it: {error.details}")
-        except (InfraError, KeyboardInterrupt, _StoppedError):
+        except InfraError, KeyboardInterrupt, _StoppedError:
             self._undo(move)
             raise
         else:

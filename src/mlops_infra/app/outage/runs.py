@@ -105,7 +105,7 @@ def _person_of(job: Object) -> str:
     # Any operator can write this annotation.
     try:
         return "".join(filter(str.isprintable, str(json.loads(job.annotations[ABOUT])["person"])))[:64]
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return "an unknown person"
 
 

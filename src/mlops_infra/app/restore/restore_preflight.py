@@ -116,7 +116,7 @@ def parse_host_state(host: str, output: bytes) -> HostState:
 def _cluster_id(status: str) -> str:
     try:
         return str(json.loads(status)[0]["Status"]["header"]["cluster_id"])
-    except (ValueError, KeyError, IndexError, TypeError):
+    except ValueError, KeyError, IndexError, TypeError:
         return ""
 
 
@@ -302,5 +302,5 @@ def read_data_loss(
         if reply.rc != 0:
             return DataLoss(known=False)
         return compare(reply.stdout, int(manifest.etcd["revision"]), keys)
-    except (InfraError, ValueError, KeyError, OSError, EOFError):
+    except InfraError, ValueError, KeyError, OSError, EOFError:
         return DataLoss(known=False)

@@ -46,5 +46,5 @@ def _git(config: Path, *arguments: str, stdin: str = "") -> bytes:
     command = ("git", "--literal-pathspecs", "-C", str(config.parent), *arguments)
     try:
         return subprocess.run(command, input=stdin.encode(), capture_output=True, timeout=20, check=True).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return b""

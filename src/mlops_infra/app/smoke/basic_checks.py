@@ -152,7 +152,7 @@ def addresses_in(answer: bytes) -> tuple[str, ...]:
                 found.append(".".join(str(b) for b in answer[at : at + 4]))
             at += length
         return tuple(found)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         return ()
 
 

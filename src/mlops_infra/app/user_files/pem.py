@@ -44,7 +44,7 @@ def certificates_in(content: bytes) -> list[x509.Certificate]:
             # OpenSSL does not sort the certificates as DER demands, and the library warns of that.
             with warnings.catch_warnings(action="ignore"):
                 found += pkcs7.load_der_pkcs7_certificates(der)
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             raise Unreadable(f"has a damaged certificate in line {line}" if line else "is not a certificate") from None
     if not found:
         raise Unreadable("is not a certificate")
@@ -60,7 +60,7 @@ def key_in(content: bytes) -> PrivateKeyTypes:
             return load_der_private_key(der, None)
         except TypeError:
             raise Unreadable(_LOCKED) from None
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             continue
     raise Unreadable("is not a private key")
 

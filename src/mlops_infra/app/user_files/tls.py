@@ -5,7 +5,6 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -26,14 +25,13 @@ from mlops_infra.model.sections.base import FileName
 
 __all__ = ["check_ca_file", "check_tls", "site_certificate"]
 
-T = TypeVar("T")
 _CERTIFICATE, _KEY = ("ingress", "tls", "certificate"), ("ingress", "tls", "key")
 _BEGIN = "-----BEGIN CERTIFICATE-----"
 """Go skips certificates in blocks of any other type."""
 _UNPARSED = (ValueError, UnsupportedAlgorithm, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
 
 
-def _read(base: Path, name: FileName, parse: Callable[[bytes], T]) -> tuple[T, str]:
+def _read[T](base: Path, name: FileName, parse: Callable[[bytes], T]) -> tuple[T, str]:
     """What `parse` finds in the file, and its `regular_text`. Raises ConfigError."""
     try:
         content = read_bytes(referenced_path(base, name), SECRET_BYTES)

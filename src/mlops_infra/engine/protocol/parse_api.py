@@ -120,7 +120,7 @@ def _answered(line: bytes) -> Any:
         return ABSENT
     try:
         found = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return TOO_LARGE if len(line) >= API_LIMIT else Unknown("the API's answer is incomplete")
     if not isinstance(found, dict):
         return Unknown("the API's answer is not an object")
@@ -153,7 +153,7 @@ def _items(raw: bytes) -> tuple[tuple[Mapping[str, Any], ...], str]:
         return (), ""
     try:
         found = json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return (), "kubectl's answer is incomplete"
     if not isinstance(found, dict):
         return (), "kubectl's answer is not an object"

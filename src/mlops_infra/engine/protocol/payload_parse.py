@@ -163,7 +163,7 @@ def _read_frame(word: str, words: list[str], reading: _Reading) -> bool:
 def _decoded(text: str) -> str | None:
     try:
         return _clean(base64.b64decode(text, validate=True).decode("utf-8", "replace"))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 from importlib import import_module
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from mlops_infra.model.cluster import Cluster
@@ -30,8 +30,6 @@ FOLDERS = (
 )
 """In the order of installation."""
 
-_Kind = TypeVar("_Kind", bound="Addon")
-
 
 @cache
 def _declared(folder: str) -> Addon:
@@ -44,6 +42,6 @@ def addons(cluster: Cluster | None = None) -> list[Addon]:
     return [addon for addon in map(_declared, FOLDERS) if cluster is None or addon.is_on(cluster)]
 
 
-def having(capability: type[_Kind], cluster: Cluster | None = None) -> list[_Kind]:
+def having[Kind: Addon](capability: type[Kind], cluster: Cluster | None = None) -> list[Kind]:
     """The add-ons with a capability: all, or those that this cluster.yaml enables."""
     return [addon for addon in addons(cluster) if isinstance(addon, capability)]

@@ -42,6 +42,6 @@ def settings_in(record: str | None, name: str) -> Mapping[str, Any]:
     """One part of a record; empty where it is absent or malformed."""
     try:
         found = json.loads(record or "{}")[name]
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return {}
     return found if isinstance(found, Mapping) else {}

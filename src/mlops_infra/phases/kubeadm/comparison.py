@@ -28,7 +28,7 @@ def document_in(text: str) -> Mapping[str, Any]:
     reader.allow_duplicate_keys = True
     try:
         first = next((document for document in reader.load_all(text) if document), None)
-    except (YAMLError, ValueError, TypeError, RecursionError):
+    except YAMLError, ValueError, TypeError, RecursionError:
         return {}
     return first if isinstance(first, Mapping) else {}
 

@@ -88,7 +88,7 @@ def read_manifest(text: str) -> Manifest:
                 if host
             ),
         )
-    except (LookupError, TypeError, AttributeError):
+    except LookupError, TypeError, AttributeError:
         return Manifest(_flags(re.findall(r"(?m)^\s*- ['\"]?(--[\w-]+=[ -~]*?)['\"]?\n", text)), is_damaged=True)
 
 

@@ -70,7 +70,7 @@ class Revision:
 def _decoded(text: str) -> Mapping[str, Any]:
     try:
         return dict(json.loads(gzip.decompress(b64decode(b64decode(text)))))
-    except (ValueError, OSError, EOFError, zlib.error):
+    except ValueError, OSError, EOFError, zlib.error:
         return {}
 
 

@@ -119,7 +119,7 @@ def _counts(status: dict[str, Any]) -> tuple[int, int] | None:
     """Entries applied, and revision."""
     try:
         return int(status["raftAppliedIndex"]), int(status["header"]["revision"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 
