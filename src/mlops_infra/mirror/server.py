@@ -38,17 +38,16 @@ class _Process:
     def start(self, command: list[str], log: Path) -> int:
         self.pid_file.parent.mkdir(parents=True, exist_ok=True)
         with log.open("wb") as out, Path(os.devnull).open("rb") as nothing:
-            # Not Popen: the process must keep running after this command.
+            # Not Popen: the process must keep running after this command. Portable builds of Python lack `setsid=True`.
             pid = os.posix_spawnp(
-                command[0],
-                command,
+                "setsid",
+                ["setsid", *command],
                 os.environ,
                 file_actions=[
                     (os.POSIX_SPAWN_DUP2, nothing.fileno(), 0),
                     (os.POSIX_SPAWN_DUP2, out.fileno(), 1),
                     (os.POSIX_SPAWN_DUP2, out.fileno(), 2),
                 ],
-                setsid=True,
             )
         self.pid_file.write_text(json.dumps({"pid": pid, "started": _started(pid)}))
         return pid

@@ -1,13 +1,9 @@
 """The connections of the programs in pods: when they are reused, and how their failures are named."""
 
-import ensurepip
 import subprocess
 import sys
-import sysconfig
 import threading
-import zipfile
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
 import pytest
 
@@ -117,15 +113,10 @@ except RequestError as error:
 """
 
 
+@pytest.mark.tools
 def test_a_projects_urllib3_of_version_1_works_too(site, tmp_path):
-    """The pip that comes with Python has a copy of it. Debian keeps that wheel in a folder of its own."""
-    wheels = sysconfig.get_config_var("WHEEL_PKG_DIR") or Path(ensurepip.__file__).with_name("_bundled")
-    for wheel in Path(wheels).glob("pip-*.whl"):
-        with zipfile.ZipFile(wheel) as files:
-            files.extractall(tmp_path, [name for name in files.namelist() if "/urllib3/" in name])
-    libraries = tmp_path / "pip/_vendor"
-    if not any('"1.26.' in file.read_text() for file in libraries.glob("urllib3/_version.py")):
-        pytest.skip("this Python's pip has no urllib3 1.26")
+    libraries = tmp_path / "libraries"
+    subprocess.run([sys.executable, "-m", "pip", "install", "-q", "--target", libraries, "urllib3<2"], check=True)
     ca = make_ca()
     (libraries / "trusted.crt").write_text(ca.pem)
 

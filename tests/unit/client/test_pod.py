@@ -22,8 +22,8 @@ SHIPPED = sorted([*POD.rglob("*.py"), *POD.with_name("common").glob("*.py")])
 
 @pytest.mark.parametrize("file", SHIPPED, ids=lambda file: str(file.relative_to(POD.parent)))
 def test_it_needs_only_python_3_10(file):
-    allowed = sys.stdlib_module_names - {"tomllib"} | set(LIBRARIES)
-    allowed |= {"mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
+    allowed = sys.stdlib_module_names - {"tomllib", "annotationlib", "compression"} | set(LIBRARIES)
+    allowed |= {"dateutil", "mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
     if file.stem == "model_memory":
         allowed |= {"pyarrow"}  # only for Parquet, which MLflow reads with it
     if file.stem == "tls":

@@ -102,13 +102,15 @@ def test_a_real_registry_serves_the_image_read_only(tmp_path: Path) -> None:
         for blob in (*manifest["layers"], manifest["config"]):
             with urllib.request.urlopen(f"{base}/blobs/{blob['digest']}") as reply:
                 assert "sha256:" + hashlib.sha256(reply.read()).hexdigest() == blob["digest"]
-        with pytest.raises(urllib.error.HTTPError, match="405"):
+        with pytest.raises(urllib.error.HTTPError, match="405") as refused:
             urllib.request.urlopen(urllib.request.Request(f"{base}/blobs/uploads/", method="POST")).close()
+        refused.value.close()
         with urllib.request.urlopen(f"{server.files_url}/files/a") as reply:
             assert reply.read() == b"a file\n"
         for path in ("private/key", "", "run/registry.json", "files/../private/key", "files/%2e%2e/private/key"):
-            with pytest.raises(urllib.error.HTTPError, match="404"):
+            with pytest.raises(urllib.error.HTTPError, match="404") as refused:
                 urllib.request.urlopen(f"{server.files_url}/{path}").close()
+            refused.value.close()
     finally:
         server.stop()
     assert not server.running()

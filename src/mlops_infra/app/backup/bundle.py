@@ -212,7 +212,8 @@ def decrypted(path: Path, identities: Sequence[Any], *, whole: bool = True) -> I
                 raise _explain(path, real) from None
             raise
     thread.join()
-    if real := _first_error(errors):
+    # The thread reads ahead, and may have met a damage behind the part that the caller wanted.
+    if whole and (real := _first_error(errors)):
         raise _explain(path, real)
 
 

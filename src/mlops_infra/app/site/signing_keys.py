@@ -116,6 +116,7 @@ def is_expired(armoured: bytes) -> bool:
 def _download(url: str, deadline: float) -> bytes:
     # Slow to import, and seldom needed.
     import http.client
+    import urllib.error
     import urllib.request
 
     from mlops_infra.common.tls import CA_REMEDY, client_context, is_certificate_refused
@@ -125,6 +126,8 @@ def _download(url: str, deadline: float) -> bytes:
         with urllib.request.urlopen(url, timeout=deadline, context=client_context()) as reply:  # noqa: S310
             return bytes(reply.read(_LARGEST))
     except (OSError, ValueError, http.client.HTTPException) as error:
+        if isinstance(error, urllib.error.HTTPError):
+            error.close()
         reason = getattr(error, "reason", error)
         if is_certificate_refused(error):
             cause = "This machine does not trust the certificate of the repository, or of a proxy in front of it."

@@ -12,7 +12,6 @@ from dataclasses import replace
 from functools import cached_property
 from threading import Lock, Thread
 from typing import TYPE_CHECKING, Any, TypeVar
-from urllib.error import HTTPError
 from urllib.parse import urlencode
 
 from mlops_infra import __version__
@@ -24,7 +23,7 @@ from mlops_infra.common.tls import REFUSED
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.kube.sizes import COMPACT
 from mlops_infra.pod.common.api import ONLY_METADATA, content_type, path_of
-from mlops_infra.pod.common.connections import Connections
+from mlops_infra.pod.common.connections import Connections, StatusError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.formats import NewerFormatError
 from mlops_infra.pod.contract.names import SETTINGS_FILE, SETTINGS_MAP
@@ -238,8 +237,8 @@ class Session:
         try:
             with connections.open(method, server.url + target, content, headers, _LONGEST_REQUEST) as answer:
                 return answer.status, _decoded(answer.read(decode_content=True), answer.headers.get("Content-Type", ""))
-        except HTTPError as error:
-            return error.code, _decoded(error.read(), error.headers.get("Content-Type", ""))
+        except StatusError as error:
+            return error.code, _decoded(error.body, error.headers.get("Content-Type", ""))
         except OSError as error:
             raise self._unreachable(str(error) or type(error).__name__) from None
 

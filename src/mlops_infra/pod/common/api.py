@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
 
 import urllib3
 
 from mlops_infra.common.json_types import Json
+from mlops_infra.pod.common.connections import StatusError
 from mlops_infra.pod.common.web import Server, address, ignoring
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -129,7 +129,7 @@ class Api:
         try:
             with self.server.open("GET", path, None, {}, timeout) as answer:
                 yield answer
-        except HTTPError as error:
+        except StatusError as error:
             raise OSError(f"the API responds with {error.code}") from None
 
     def _read_token(self) -> None:

@@ -6,14 +6,12 @@ Inside a run, the Python API of `mlops` gets the project's urllib3, so this also
 from __future__ import annotations
 
 import copy
-import io
 import ssl
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http.client import IncompleteRead
 from typing import Any, BinaryIO
-from urllib.error import HTTPError
 from urllib.parse import unquote, urljoin, urlsplit
 from urllib.request import getproxies, proxy_bypass
 
@@ -24,6 +22,16 @@ from mlops_infra.common.tls import client_context
 _LONGEST_IDLE = 4
 """Seconds. uvicorn closes a connection after five, and one to a lost node would fail only with its timeout."""
 _MOST_KEPT = 16
+
+
+class StatusError(OSError):
+    """An answer with a status from 300 on, and the start of its body."""
+
+    def __init__(self, code: int, reason: str, headers: Mapping[str, str], body: bytes) -> None:
+        super().__init__(f"HTTP {code} {reason}")
+        self.code = code
+        self.headers = headers
+        self.body = body
 
 
 class Connections:
@@ -60,7 +68,7 @@ class Connections:
     ) -> Iterator[urllib3.BaseHTTPResponse]:
         """Sends a request once, and yields the unread answer. Only a GET can follow redirects.
 
-        Raises HTTPError for a status from 300 on. Any other failure is an OSError, also while the answer is read.
+        Raises StatusError for a status from 300 on. Any other failure is an OSError, also while the answer is read.
         """
         # Of two names that differ only in case, the later one counts. Sending both would break a signature.
         headers = {name.title(): value for name, value in headers.items()}
@@ -80,8 +88,7 @@ class Connections:
                 answer = self._send(method, url, None, headers, timeout)
             with answer:
                 if answer.status >= 300:
-                    said = io.BytesIO(answer.read(2**20))
-                    raise HTTPError(url, answer.status, answer.reason or "", answer.headers, said)  # type: ignore[arg-type]
+                    raise StatusError(answer.status, answer.reason or "", answer.headers, answer.read(2**20))
                 yield answer
         except urllib3.exceptions.HTTPError as error:
             # The other connections may lead to the same lost server.

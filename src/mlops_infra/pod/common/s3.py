@@ -13,13 +13,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import BinaryIO, NamedTuple
-from urllib.error import HTTPError
 from urllib.parse import quote, unquote_plus, urlencode, urlsplit
 from xml.etree import ElementTree
 
 from mlops_infra.common.s3_signature import region_of, signed
 from mlops_infra.common.tls import client_context
-from mlops_infra.pod.common.connections import Connections
+from mlops_infra.pod.common.connections import Connections, StatusError
 from mlops_infra.pod.common.web import RequestError, repeated
 
 
@@ -128,8 +127,8 @@ class Bucket:
             try:
                 with self._connections.open(method, url, body or None, {**(headers or {}), **login}, 40) as answer:
                     shutil.copyfileobj(answer, target, 2**20)
-            except HTTPError as error:
-                said = re.search("<Message>([^<]*)", error.read().decode(errors="replace"))
+            except StatusError as error:
+                said = re.search("<Message>([^<]*)", error.body.decode(errors="replace"))
                 raise RequestError(self.url, error.code, said[1] if said else f"HTTP {error.code}") from None
             except OSError as error:
                 if error.errno == errno.ENOSPC:

@@ -12,13 +12,12 @@ from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
-from urllib.error import HTTPError
 from urllib.parse import urlencode
 
 import urllib3
 
 from mlops_infra.common.tls import REFUSED, client_context, is_certificate_refused
-from mlops_infra.pod.common.connections import Connections
+from mlops_infra.pod.common.connections import Connections, StatusError
 
 _Answer = TypeVar("_Answer")
 
@@ -111,8 +110,8 @@ class Server:
         try:
             with self.open(method, path, content, {"Content-Type": "application/json", **headers}, timeout) as answer:
                 return answer.read()
-        except HTTPError as error:
-            said = " ".join(error.read(400).decode(errors="replace").split())
+        except StatusError as error:
+            said = " ".join(error.body[:400].decode(errors="replace").split())
             raise RequestError(asked, error.code, f"HTTP {error.code} {said}") from None
         except OSError as error:
             raise RequestError(asked, 0, str(error)) from None
@@ -138,7 +137,7 @@ class Server:
                     if not target:
                         return answer.read()
                     shutil.copyfileobj(answer, target, 2**20)
-            except HTTPError as error:
+            except StatusError as error:
                 raise RequestError(self.url, error.code, _message(error)) from None
             except OSError as error:
                 if error.errno == errno.ENOSPC:
@@ -166,7 +165,7 @@ def _reason(error: Exception) -> str:
     return reason
 
 
-def _message(error: HTTPError) -> str:
+def _message(error: StatusError) -> str:
     with suppress(ValueError, KeyError, TypeError):
-        return str(json.load(error)["message"])
-    return f"HTTP {error.code} {error.reason}"
+        return str(json.loads(error.body)["message"])
+    return str(error)

@@ -8,14 +8,13 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from threading import Event
-from urllib.error import HTTPError
 from urllib.parse import quote
 
 import urllib3
 
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.tls import client_context
-from mlops_infra.pod.common.connections import Connections
+from mlops_infra.pod.common.connections import Connections, StatusError
 from mlops_infra.pod.common.job import RunError, StoppedError
 from mlops_infra.pod.common.s3 import Bucket, Entry
 from mlops_infra.pod.common.web import RequestError
@@ -41,7 +40,7 @@ def copy_weights(weights: Weights, say: Callable[[str], None], stopping: Event) 
 
     def pause(error: Exception, failures: int) -> None:
         seconds = _PAUSE * failures
-        if isinstance(error, HTTPError) and error.code == 429:
+        if isinstance(error, StatusError) and error.code == 429:
             seconds = _seconds_until_reset(error)
             say(f"waiting {seconds} s for the hub's rate limit")
         if stopping.wait(seconds):
@@ -99,7 +98,7 @@ def _parts(url: str, size: int, pause: Callable[[Exception, int], None]) -> Iter
                     yield part
                     done, failures = done + wanted, 0
         except OSError as error:
-            status = error.code if isinstance(error, HTTPError) else 0
+            status = error.code if isinstance(error, StatusError) else 0
             if status in (401, 403, 404):
                 raise RunError(f"{url} is refused with {status}.", GATED_REMEDY) from None
             if (failures := failures + 1) == _ATTEMPTS:
@@ -112,7 +111,7 @@ def _parts(url: str, size: int, pause: Callable[[Exception, int], None]) -> Iter
             pause(error, failures)
 
 
-def _seconds_until_reset(error: HTTPError) -> int:
+def _seconds_until_reset(error: StatusError) -> int:
     """Reads the hub's header, such as `RateLimit: "resolvers";r=0;t=55`, or that of a mirror."""
     found = re.search(r";\s*t=([0-9]+)", error.headers.get("RateLimit", ""))
     found = found or re.fullmatch(r"([0-9]+)", error.headers.get("Retry-After", ""))
