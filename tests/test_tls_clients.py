@@ -176,6 +176,14 @@ def test_a_wrong_certificate_is_refused(client, wrong, tmp_path, monkeypatch):
         assert "company" in f"{caught.value.cause} {caught.value.remedy}"
 
 
+def test_the_cas_of_linux_count_although_this_python_has_its_own(tmp_path, monkeypatch):
+    ca = make_ca()
+    (tmp_path / "bundle").write_text(ca.pem)
+    monkeypatch.setattr(tls, "_SYSTEM_BUNDLES", (tmp_path / "missing", tmp_path / "bundle"))
+    with serve_tls(ca, tmp_path, MODEL) as url:
+        assert by_catalogue(url, tmp_path) == MODEL
+
+
 def test_a_named_ca_is_the_only_one(tmp_path, monkeypatch):
     ca = make_ca()
     trust(ca, tmp_path, monkeypatch)

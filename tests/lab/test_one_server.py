@@ -136,8 +136,8 @@ def set_up_like_a_provider(server):
         f"{apt} update --error-on=any; {apt} install --no-install-recommends python3 {DRIVER_PACKAGE} >/dev/null"
     )
     with subprocess.Popen(["tar", "--create", "--directory", PYTHON, "."], stdout=subprocess.PIPE) as packed:
-        server.as_root(f"mkdir -p {PYTHON} && tar --extract --directory {PYTHON}", stdin=packed.stdout)
-    server.as_root("echo export SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt >/etc/profile.d/system-cas.sh")
+        server.as_root("mkdir -p /opt/python && tar --extract --directory /opt/python", stdin=packed.stdout)
+    server.as_root("printf '[global]\\ncert = /etc/ssl/certs/ca-certificates.crt\\n' >/etc/pip.conf")
 
 
 @pytest.fixture(scope="module", params=["direct", "proxy"])
@@ -207,7 +207,7 @@ def test_the_proof_passes(server, tmp_path):
     try:
         server.as_user(
             shlex.join(
-                [f"{PYTHON}/bin/python3", "prove.py", "--yes", "--wheel", wheel.name, *options_of_the_proof(server)]
+                ["/opt/python/bin/python3", "prove.py", "--yes", "--wheel", wheel.name, *options_of_the_proof(server)]
             )
         )
     finally:

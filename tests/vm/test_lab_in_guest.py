@@ -46,9 +46,8 @@ def guest(wheel: Path, mirror: Path, smallest: str, tmp_path_factory: pytest.Tem
         pip = f"/wheels/{next(wheels.glob('pip-*')).name}/pip"
         inside = ("env", "--ignore-environment", "PATH=/usr/sbin:/usr/bin", "chroot", root)
         # Debian's Python is too old, so the guest gets a copy of that of the tests.
-        python = Path(sys.base_prefix).resolve()
-        shutil.copytree(python, root / python.relative_to("/"), symlinks=True)
-        run(*inside, python / "bin/python3", "-m", "venv", "--without-pip", "/opt/venv")
+        shutil.copytree(sys.base_prefix, root / "opt/python", symlinks=True)
+        run(*inside, "/opt/python/bin/python3", "-m", "venv", "--without-pip", "/opt/venv")
         run(*inside, "/opt/venv/bin/python", pip, "install", "--no-index", "--find-links=/wheels", "mlops-infra")
         shutil.rmtree(wheels)
         (root / "usr/local/bin/mlops-infra").symlink_to("/opt/venv/bin/mlops-infra")

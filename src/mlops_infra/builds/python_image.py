@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sys
 from pathlib import Path
 
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
@@ -10,6 +11,8 @@ from mlops_infra.mirror.debian import python_packages
 from mlops_infra.mirror.oci import Image, files_below, layer_of_files
 from mlops_infra.mirror.programs import install_wheels, run
 from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.mirror.uv import uv_program
+from mlops_infra.mirror.wheels import pip_settings
 
 __all__ = ["python_image", "with_packages"]
 
@@ -38,7 +41,8 @@ def with_packages(reference: str, packages: tuple[str, ...], cache: Cache, say: 
     def make(into: Path) -> None:
         say(f"downloading {', '.join(packages)}")
         target, version = into / "packages", library.name.removeprefix("python")
-        install_wheels(packages, target, "--python-version", version, what=f"install {packages[0]}")
+        pins = _resolve(packages, version, cache)
+        install_wheels(pins, target, "--no-deps", "--python-version", version, what=f"install {packages[0]}")
         for command in (target / "bin").iterdir():
             command.write_bytes(b"#!/usr/bin/python3\n" + command.read_bytes().partition(b"\n")[2])
         (target / "bin").rename(into / "bin")
@@ -47,12 +51,20 @@ def with_packages(reference: str, packages: tuple[str, ...], cache: Cache, say: 
         program += "invalidation_mode=p.PycInvalidationMode.UNCHECKED_HASH)"
         run([*python, "-IB", "-c", program, target], what=f"compile {packages[0]}")
 
-    home = cache.product("python-packages", {"kind": "pip", "packages": packages, "python": library.name}, make)
+    home = cache.product("python-packages", {"kind": "uv", "packages": packages, "python": library.name}, make)
     files = [
         *files_below(home / "packages", f"/usr/local/lib/{library.name}/dist-packages"),
         *files_below(home / "bin", "/usr/local/bin"),
     ]
     return Image(reference, (*python_image(reference, cache, say).layers, layer_of_files(files, cache, "packages")))
+
+
+def _resolve(packages: tuple[str, ...], python: str, cache: Cache) -> list[str]:
+    """Returns the pins of all that the packages need. pip would evaluate their markers for the Python that runs it."""
+    command: list[str | Path] = [uv_program(cache), "pip", "compile", "--quiet", "--no-header", "--no-annotate"]
+    command += ["--only-binary=:all:", f"--python={sys.executable}", f"--python-version={python}", "-"]
+    wanted = "\n".join(packages).encode()
+    return run(command, what=f"resolve {packages[0]}", env=pip_settings(), stdin=wanted).decode().splitlines()
 
 
 def _root(cache: Cache, say: Say) -> Path:

@@ -76,7 +76,7 @@ class S3CopyStore:
             raise InfraError(
                 "copies to S3 need boto3, which is not installed",
                 cause="It is an optional dependency.",
-                remedy="pipx inject mlops-infra boto3; without pipx, in its virtual environment: pip install boto3",
+                remedy="In the checkout, run: uv tool install --reinstall --python 3.14 '.[s3]'",
             ) from error
         place = self._place
         client = boto3.client(

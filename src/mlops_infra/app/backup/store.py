@@ -58,9 +58,15 @@ def directory_of(cluster: Cluster, site: Site) -> Path:
 
 def bundles(directory: Path, cluster: str | None = None, suffix: str = SUFFIX) -> tuple[Stored, ...]:
     """Bundles, newest first; only those of `cluster` if it is given. With OBJECTS: files of saved objects."""
+    try:
+        paths = list(directory.iterdir())
+    except FileNotFoundError, NotADirectoryError:
+        return ()
+    except OSError as error:
+        raise InfraError(f"the backups in {directory} cannot be listed: {error.strerror}") from error
     found = []
-    for path in directory.glob(f"*{suffix}") if directory.is_dir() else ():
-        one = stored_of(path, path.stat().st_size, suffix) if path.is_file() else None
+    for path in paths:
+        one = stored_of(path, path.stat().st_size, suffix) if path.name.endswith(suffix) and path.is_file() else None
         if one is not None and cluster in (None, one.cluster):
             found.append(one)
     return newest_first(found)

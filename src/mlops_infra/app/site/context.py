@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -88,6 +90,17 @@ class SiteContext:
         return self.loaded.cluster.versions
 
 
+def _refuse_closed_folder(site: Site) -> None:
+    """`Path.exists` is false for all that lies in such a folder, so backups and keys would seem to be missing."""
+    for folder in (site.directory.parent, site.directory):
+        if folder.is_dir() and not os.access(folder, os.R_OK | os.X_OK):
+            raise ConfigError(
+                f"{_shown(folder)} cannot be read: permission denied",
+                cause="another user has made it, perhaps with sudo",
+                remedy=f'run this as that user, or take it over: sudo chown -R "$USER" {shlex.quote(str(folder))}',
+            )
+
+
 def open_site(
     config: Path,
     lab: bool = False,  # noqa: FBT001, FBT002 - `--lab` as it is
@@ -103,6 +116,7 @@ def open_site(
     """
     config = Path(config).absolute()
     site = Site(config, lab)
+    _refuse_closed_folder(site)
     if lab and config.exists() and not site.overlay.exists():
         raise ConfigError(
             f"there is no lab for {_shown(config)} on this machine",

@@ -15,6 +15,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, Encoding, PrivateFormat
 
+from mlops_infra.common.tls import add_system_cas
+
 __all__ = ["chain_from", "objections"]
 
 _CURVES = ("secp256r1", "secp384r1", "secp521r1")
@@ -67,7 +69,9 @@ def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate) -> bool
 
 def _is_trusted_here(issuer: x509.Name) -> bool:
     wanted = issuer.public_bytes()
-    return any(wanted in root for root in ssl.create_default_context().get_ca_certs(binary_form=True))
+    context = ssl.create_default_context()
+    add_system_cas(context)
+    return any(wanted in root for root in context.get_ca_certs(binary_form=True))
 
 
 def _key_faults(one: x509.Certificate) -> Iterator[str]:
