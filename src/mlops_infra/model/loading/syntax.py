@@ -10,7 +10,7 @@ from typing import Any
 
 from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
-from ruamel.yaml.events import CollectionEndEvent, CollectionStartEvent
+from ruamel.yaml.events import CollectionEndEvent, CollectionStartEvent, ScalarEvent
 
 from mlops_infra.model.limits import NESTING, VALUES
 from mlops_infra.model.loading.files import TOO_DEEP, Unreadable
@@ -22,7 +22,7 @@ __all__ = ["TOO_MANY", "compose", "events"]
 TOO_MANY = f"has more than the limit of {VALUES:,} values"
 _AMBIGUOUS = re.compile("[\x85\u2028\u2029\ufeff]")
 """Characters that libyaml and ruamel's own parser treat differently."""
-_SURROGATE = re.compile(r"\\(u|U0000)[dD][89a-fA-F]")
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
 """Half a character, escaped as in JSON. libyaml refuses it; ruamel's own parser returns text that cannot be encoded."""
 _TABS = re.compile(
     r"""("[^"\n]*+"|'[^'\n]*+')|^ *+(?:-[ \t]++)++|(?<![ \t])[ \t]++(?=#|\r?$)|(?<=[:,\[{])[ \t]++""", re.MULTILINE
@@ -43,8 +43,6 @@ def events(text: str, path: Path) -> list[Any]:
 def _read(text: str, path: Path, most: int) -> tuple[list[Any], list[Any]]:
     """With libyaml, which is eight times as fast; ruamel's own parser reports errors better."""
     try:
-        if _SURROGATE.search(text):
-            return _parsed(text, most, pure=False)
         spaced = _TABS.sub(lambda found: found[1] or found[0].replace("\t", " "), text) if "\t" in text else text
         for one in dict.fromkeys((text, spaced)):
             with suppress(YAMLError):
@@ -79,6 +77,8 @@ def _limited(stream: Iterator[Any], most: int) -> Iterator[Any]:
         # A value in a mapping has an event for its key too, and a collection one for its end.
         if count > 2 * most:
             raise Unreadable(f"has more than the limit of {most:,} values")
+        if isinstance(event, ScalarEvent) and _SURROGATE.search(event.value):
+            raise Unreadable("is not YAML: found invalid Unicode character escape code", event.start_mark.line + 1)
         yield event
 
 
