@@ -9,7 +9,7 @@ from pathlib import Path
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.debian import python_packages
 from mlops_infra.mirror.oci import Image, files_below, layer_of_files
-from mlops_infra.mirror.programs import install_wheels, run
+from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.mirror.wheels import pip_settings
@@ -41,8 +41,7 @@ def with_packages(reference: str, packages: tuple[str, ...], cache: Cache, say: 
     def make(into: Path) -> None:
         say(f"downloading {', '.join(packages)}")
         target, version = into / "packages", library.name.removeprefix("python")
-        pins = _resolve(packages, version, cache)
-        install_wheels(pins, target, "--no-deps", "--python-version", version, what=f"install {packages[0]}")
+        _install(packages, target, version, cache)
         for command in (target / "bin").iterdir():
             command.write_bytes(b"#!/usr/bin/python3\n" + command.read_bytes().partition(b"\n")[2])
         (target / "bin").rename(into / "bin")
@@ -59,12 +58,11 @@ def with_packages(reference: str, packages: tuple[str, ...], cache: Cache, say: 
     return Image(reference, (*python_image(reference, cache, say).layers, layer_of_files(files, cache, "packages")))
 
 
-def _resolve(packages: tuple[str, ...], python: str, cache: Cache) -> list[str]:
-    """Returns the pins of all that the packages need. pip would evaluate their markers for the Python that runs it."""
-    command: list[str | Path] = [uv_program(cache), "pip", "compile", "--quiet", "--no-header", "--no-annotate"]
-    command += ["--only-binary=:all:", f"--python={sys.executable}", f"--python-version={python}", "-"]
-    wanted = "\n".join(packages).encode()
-    return run(command, what=f"resolve {packages[0]}", env=pip_settings(), stdin=wanted).decode().splitlines()
+def _install(packages: tuple[str, ...], target: Path, python: str, cache: Cache) -> None:
+    """It takes uv, because pip would evaluate the packages' markers for the Python that runs it."""
+    command: list[str | Path] = [uv_program(cache), "pip", "install", "--quiet", "--no-cache", "--only-binary=:all:"]
+    command += [f"--python={sys.executable}", f"--python-version={python}", f"--target={target}", *packages]
+    run(command, what=f"install {packages[0]}", env=pip_settings())
 
 
 def _root(cache: Cache, say: Say) -> Path:

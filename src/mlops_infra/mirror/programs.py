@@ -79,10 +79,10 @@ def compress(plain: Path, packed: Path) -> None:
     run(["zstd", "-1", "--quiet", "--force", "-o", packed, "--", plain], what=f"compress {plain.name}")
 
 
-def install_wheels(packages: Sequence[str], target: Path, *options: str, what: str) -> None:
+def install_wheels(packages: Sequence[str], target: Path, *, what: str) -> None:
     """Installs packages from PyPI into a directory, without compiling anything. Raises MirrorError."""
     pip = (sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--only-binary=:all:")
-    run([*pip, *options, "--target", target, *packages], what=what)
+    run([*pip, "--target", target, *packages], what=what)
 
 
 def follow(
