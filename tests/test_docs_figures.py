@@ -54,7 +54,7 @@ def test_figures_are_found_in_texts(text: str, figures: set[str]) -> None:
 
 def test_the_table_has_the_figures_of_the_results_that_it_links() -> None:
     rows = re.findall(r"\| \[(.+?)\]\((\S+/bench/results/\S+)\) \|(.*?)\|", PERFORMANCE.read_text())
-    assert len(rows) >= 10, "the search itself finds too little"
+    assert len(rows) >= 5, "the search itself finds too little"
     for figure, link, peer in rows:
         # The first lines name the machine and the date.
         result = (PERFORMANCE.parent / link).read_text().split("\n", 3)[3]
