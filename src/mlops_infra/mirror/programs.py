@@ -5,13 +5,12 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from mlops_infra.mirror.progress import MirrorError
 
-__all__ = ["compress", "follow", "install_wheels", "missing_programs", "run"]
+__all__ = ["compress", "follow", "missing_programs", "run"]
 
 PACKAGE_OF = {
     "gpg": "gnupg",
@@ -77,12 +76,6 @@ def compress(plain: Path, packed: Path) -> None:
     Raises MirrorError.
     """
     run(["zstd", "-1", "--quiet", "--force", "-o", packed, "--", plain], what=f"compress {plain.name}")
-
-
-def install_wheels(packages: Sequence[str], target: Path, *, what: str) -> None:
-    """Installs packages from PyPI into a directory, without compiling anything. Raises MirrorError."""
-    pip = (sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--only-binary=:all:")
-    run([*pip, "--target", target, *packages], what=what)
 
 
 def follow(
