@@ -83,7 +83,7 @@ class Application:
             content_type = headers.get(b"content-type", b"").decode("latin-1")
             request = Request(b"".join(parts), content_type, is_v2, REPLAY_HEADER.encode() in headers)
             parts.clear()
-            if (needed := memory_for(request)) > self._limits.request:
+            if (needed := memory_for(request, self._limits.request)) > self._limits.request:
                 # An ingress controller that is cut off while it sends would answer 502.
                 while has_more:
                     has_more = (await receive()).get("more_body", False)

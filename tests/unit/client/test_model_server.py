@@ -403,11 +403,19 @@ def test_a_small_parquet_file_with_too_many_values_is_refused(python, columns, t
     assert call(columns, (tmp_path / "table").read_bytes(), kind=PARQUET)[0] == 413
 
 
+@pytest.mark.parametrize("value", ["'a' * 10_000", "['a' * 10_000]", "{'b': b'a' * 10_000}"])
+@pytest.mark.parametrize(("rows", "is_refused"), [(100, False), (20_000, True)])
+def test_a_text_in_parquet_counts_as_often_as_it_is_repeated(python, columns, tmp_path, value, rows, is_refused):
+    write = f"import pandas; pandas.DataFrame({{'id': 1, 'other': [{value}] * {rows}}}).to_parquet('table')"
+    subprocess.run([python, "-c", write], check=True, cwd=tmp_path)
+    assert (call(columns, (tmp_path / "table").read_bytes(), kind=PARQUET)[0] == 413) == is_refused
+
+
 def test_the_usual_limit_admits_16_images_but_not_90_mib_of_short_numbers():
     limit = MemoryLimits.of_replica(0, 0, workers=1).request
     images = json.dumps({"inputs": [[[[-0.12345678901234566] * 224] * 224] * 3] * 16}).encode()
     row = b"[12.4,0.9,1.4,10.6,88,2,0.6,0,0.4,2,1,1.8,520],"
-    assert memory_for(Request(images)) < limit < memory_for(Request(row * (90 * 2**20 // len(row))))
+    assert memory_for(Request(images), limit) < limit < memory_for(Request(row * (90 * 2**20 // len(row))), limit)
 
 
 def test_a_parquet_file_of_five_million_floats_is_within_the_limit(python, columns, tmp_path):

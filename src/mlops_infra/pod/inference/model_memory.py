@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
 from mlops_infra.pod.inference.model_calls import Answer, Request
 
@@ -46,29 +47,51 @@ class MemoryLimits:
         )
 
 
-def memory_for(request: Request) -> int:
-    """Returns an estimate of the bytes that a request needs, without parsing it."""
+def memory_for(request: Request, limit: int) -> int:
+    """Returns an estimate of the bytes that a request needs, without parsing it. Beyond `limit` it may be too low."""
     body = request.body
     if "parquet" in request.content_type and not request.is_v2:
-        return _memory_for_parquet(body)
+        return _memory_for_parquet(body, limit)
     if "csv" in request.content_type and not request.is_v2:
         return len(body) * PER_BYTE + (body.count(b",") + body.count(b"\n")) * _PER_CSV_VALUE
     return len(body) * PER_BYTE + sum(map(body.count, b",:[{")) * _PER_OBJECT
 
 
-def _memory_for_parquet(body: bytes) -> int:
+def _memory_for_parquet(body: bytes, limit: int) -> int:
     """Returns an estimate from the types, the sizes and the numbers of values that its footer states."""
+    needed = len(body) * PER_BYTE
     # What is wrong with a file, or that the model has no pyarrow, is for MLflow to say.
     with suppress(Exception):
         from pyarrow import BufferReader, parquet
 
         footer = parquet.read_metadata(BufferReader(body))
-        needed = len(body)
-        for group in map(footer.row_group, range(footer.num_row_groups)):
-            for column in map(group.column, range(group.num_columns)):
-                if column.physical_type.endswith("BYTE_ARRAY"):
-                    needed += column.total_uncompressed_size * PER_BYTE + column.num_values * _PER_OBJECT
-                else:
-                    needed += column.total_uncompressed_size + column.num_values * _PER_PARQUET_NUMBER
-        return needed
-    return len(body) * PER_BYTE
+        groups = map(footer.row_group, range(footer.num_row_groups))
+        columns = [group.column(number) for group in groups for number in range(group.num_columns)]
+        needed = len(body) + sum(map(_memory_for_column, columns))
+        texts = [column for column in columns if column.physical_type == "BYTE_ARRAY"]
+        if texts and needed <= limit:
+            # The footer counts a text once, however often it is repeated.
+            stated = sum(column.total_uncompressed_size for column in texts)
+            paths = sorted({column.path_in_schema for column in texts})
+            file = parquet.ParquetFile(BufferReader(body), read_dictionary=paths)
+            tables = (file.read_row_group(number, paths) for number in range(footer.num_row_groups))
+            expanded = sum(_expanded_size(part) for table in tables for column in table for part in column.chunks)
+            needed += max(expanded - stated, 0) * PER_BYTE
+    return needed
+
+
+def _memory_for_column(column: Any) -> int:
+    if column.physical_type.endswith("BYTE_ARRAY"):
+        return int(column.total_uncompressed_size * PER_BYTE + column.num_values * _PER_OBJECT)
+    return int(column.total_uncompressed_size + column.num_values * _PER_PARQUET_NUMBER)
+
+
+def _expanded_size(array: Any) -> int:
+    """Returns the bytes of the texts in an array of Arrow that has them as a dictionary, also in lists and objects."""
+    from pyarrow import compute, types
+
+    if types.is_dictionary(array.type):
+        return int(compute.sum(compute.binary_length(array.dictionary).take(array.indices)).as_py() or 0)
+    if types.is_struct(array.type):
+        return sum(map(_expanded_size, array.flatten()))
+    return _expanded_size(array.values) if types.is_nested(array.type) else 0
