@@ -3,6 +3,7 @@
 import base64
 import json
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,8 +16,7 @@ from mlops_infra.addons.queue.programs import placement, sidecar, webhooks
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.core import ABSENT, Facts, Unknown
 from mlops_infra.errors import UnreachableError
-from mlops_infra.kube.node import NODES
-from mlops_infra.kube.pod import PODS
+from mlops_infra.kube.probes import NODES, PODS
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.terminal.console import Style
 
@@ -296,6 +296,9 @@ def test_a_workload_waits_for_the_node_of_its_bound_claim():
         api.patched = []
         sidecar.follow_volumes(api, [one])
         assert bool(api.patched) == is_deleted
+    api.get = Mock(wraps=api.get)
+    sidecar.follow_volumes(api, [workload(asking({}, volumes=volumes, affinity=affinity([a, there])))] * 200)
+    assert api.get.call_count == 4
     api.objects["persistentvolumes/v"] = RequestError("", 0, "no answer")
     assert reviewed(api, "workloads", workload(asking({"cpu": "1"}, volumes=volumes)))["allowed"] is False
 

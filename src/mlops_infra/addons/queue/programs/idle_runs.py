@@ -71,7 +71,7 @@ def _launches(job: Consumer) -> bool:
 def _nodes_with_volumes(api: Api, pod: Object, nodes: Sequence[Object]) -> list[Object]:
     """Returns the nodes on which a pod can have its volumes."""
     allowed = list(nodes)
-    for terms in node_terms(api, pod.namespace, dict(pod.spec)):
+    for terms in node_terms(api.get, pod.namespace, dict(pod.spec)):
         allowed = [node for node in allowed if is_selected(node, terms)]
     return allowed
 

@@ -5,7 +5,7 @@ spread constraints and host ports, so a pinned pod may never start.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from urllib.parse import quote
 
 from mlops_infra.common.json_types import Json
@@ -21,6 +21,8 @@ UNPINNED = "mlops-infra/unpinned"
 """An annotation on the pods that have passed `unpin`."""
 QUEUED_CLASS = "mlops-queued"
 """The priority class that exempts the pods of a team's queued Job from the quota of what is not queued."""
+Getter = Callable[[str], Json | None]
+"""Returns the object at a path of the API, if there is one."""
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 
@@ -87,7 +89,7 @@ def complete(api: Api, namespace: str, workload: Json) -> list[Json]:
     for index, pods in enumerate(workload["spec"]["podSets"]):
         spec = pods["template"]["spec"]
         affinity = spec.get("affinity", {})
-        for terms in node_terms(api, namespace, spec):
+        for terms in node_terms(api.get, namespace, spec):
             required = affinity.setdefault("nodeAffinity", {}).setdefault(_REQUIRED, {"nodeSelectorTerms": [{}]})
             # Terms are alternatives, and a node has to meet one of each list.
             required["nodeSelectorTerms"] = [
@@ -106,11 +108,11 @@ def complete(api: Api, namespace: str, workload: Json) -> list[Json]:
     return patch
 
 
-def has_moved(api: Api, workload: Json) -> bool:
+def has_moved(get: Getter, workload: Json) -> bool:
     """Whether a volume of a Workload is on other nodes than when `complete` saw it."""
     for spec in (pods["template"]["spec"] for pods in workload["spec"]["podSets"]):
         required = spec.get("affinity", {}).get("nodeAffinity", {}).get(_REQUIRED, {}).get("nodeSelectorTerms", [{}])
-        for terms in node_terms(api, workload["metadata"]["namespace"], spec):
+        for terms in node_terms(get, workload["metadata"]["namespace"], spec):
             if not all(any(_includes(own, term) for term in terms) for own in required):
                 return True
     return False
@@ -120,15 +122,15 @@ def _includes(term: Json, other: Json) -> bool:
     return all(rule in term.get(key, ()) for key, rules in other.items() for rule in rules)
 
 
-def node_terms(api: Api, namespace: str, spec: Json) -> Iterator[list[Json]]:
+def node_terms(get: Getter, namespace: str, spec: Json) -> Iterator[list[Json]]:
     """Yields the node selector terms of a pod's `nodeName`, and of each of its bound volumes."""
     if name := spec.get("nodeName"):
         yield [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}]
     for source in filter(None, (volume.get("persistentVolumeClaim") for volume in spec.get("volumes", ()))):
-        claim = api.get(path_of(namespace, f"persistentvolumeclaims/{quote(source['claimName'], safe='')}"))
+        claim = get(path_of(namespace, f"persistentvolumeclaims/{quote(source['claimName'], safe='')}"))
         if not claim or not claim["spec"].get("volumeName"):
             continue
-        volume = api.get(f"/api/v1/persistentvolumes/{claim['spec']['volumeName']}")
+        volume = get(f"/api/v1/persistentvolumes/{claim['spec']['volumeName']}")
         if volume and "nodeAffinity" in volume["spec"]:
             yield volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]
 

@@ -12,6 +12,7 @@ import socket
 import sys
 import threading
 import time
+from functools import cache
 from pathlib import Path
 from urllib.parse import quote
 
@@ -57,11 +58,12 @@ def retry_if_freed(api: Api, cohort: str, since: str) -> str:
 
 def follow_volumes(api: Api, workloads: list[Json]) -> None:
     """Deletes the Workload of each waiting Job whose volume has moved. Kueue creates a new one."""
+    get = cache(api.get)  # All runs of a team have the same volumes.
     for workload in workloads:
         meta, status = workload["metadata"], workload.get("status", {})
         has_ended = any(condition["type"] == "Finished" for condition in status.get("conditions", ()))
         waits = "admission" not in status and not has_ended and workload["spec"].get("active", True)
-        if waits and meta.get("ownerReferences") and has_moved(api, workload):
+        if waits and meta.get("ownerReferences") and has_moved(get, workload):
             unchanged = {"preconditions": {"resourceVersion": meta["resourceVersion"]}}
             api.delete(f"{KUEUE}/namespaces/{meta['namespace']}/workloads/{meta['name']}", unchanged)
 
