@@ -23,6 +23,8 @@ from mlops_infra.client.runs.schedules import list_schedules
 from mlops_infra.client.serving.endpoints import list_endpoints
 from mlops_infra.common.json_types import Json
 from mlops_infra.kube.objects import quantity
+from mlops_infra.pod.contract.endpoints import PREVIOUS
+from mlops_infra.pod.serving.switching import VERSION
 
 client = Client()
 PERSON = client.session.login.person
@@ -84,8 +86,11 @@ def grow(names: dict[str, str], ended: int, waiting: int, endpoints: int) -> Non
         client.run(SLEEPS, large)
     deployment = api("GET", f"deployments/serve-{PERSON}")
     deployment["spec"]["replicas"] = 0
+    deployment["metadata"]["annotations"].pop(PREVIOUS, None)
+    version = deployment["spec"]["template"]["metadata"]["labels"][VERSION]
     for _ in range(endpoints):
-        api("POST", "deployments", copy_of(deployment, {PERSON: f"{PERSON}-{new_id()}"}))
+        # With the same version, removing a copy would delete the real endpoint's archive.
+        api("POST", "deployments", copy_of(deployment, {PERSON: f"{PERSON}-{new_id()}", version: new_id()}))
 
 
 def remove() -> None:

@@ -18,7 +18,7 @@ from datetime import datetime
 from pathlib import Path
 
 from common import RELEASE, at_rest
-from ml_site import ml_platform
+from ml_site import ml_platform, running_lab
 from platform_lab import PlatformLab
 from results import publish
 from workbench import earlier_platform, init_one_server, mirror
@@ -115,6 +115,8 @@ def measure(lab: PlatformLab) -> dict[str, float]:
 
 
 def main() -> int:
+    if running_lab():
+        sys.exit("A first release needs a new platform. Unset MLOPS_INFRA_TEST_PLATFORM.")
     with tempfile.TemporaryDirectory() as folder, earlier_platform(Path(folder)) as lab:
         before = measure(lab)
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), write=init_one_server) as lab:

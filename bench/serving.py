@@ -16,6 +16,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from statistics import median
 
 from common import RELEASE
 from earlier_release import extract
@@ -42,6 +43,7 @@ with serving.ours(pathlib.Path(sys.argv[1]), 1) as (url, _):
     sys.stdin.read()
 """
 """Starts the server and the gateway of the latest release, with that release's own benchmark."""
+ROUNDS = 3
 MOST_ADDED = 0.5
 """Our aim for the time that a request takes beyond the model's, as a share of the best rival's."""
 
@@ -54,12 +56,17 @@ class Load:
     p99: float
     failed: int
 
-    def added_to(self, milliseconds: float) -> float:
-        """How much longer than that a request of one caller takes."""
-        return 1000 / self.rate - milliseconds
-
     def __str__(self) -> str:
         return f"{self.rate:,.0f} ({self.p99:,.1f})" + (f", {self.failed} failed" if self.failed else "")
+
+
+@dataclass(frozen=True)
+class Figures:
+    """Those of one server. `added` is the milliseconds that one caller waits beyond the model's own time."""
+
+    one: Load
+    added: float
+    many: Load
 
 
 def python_of(server: str) -> Path:
@@ -86,11 +93,19 @@ def earlier(model: Path) -> Iterator[Target]:
         child.communicate()
 
 
-def own_milliseconds(model: Path) -> float:
-    """The time of one prediction without any server."""
+@contextmanager
+def without_server(model: Path) -> Iterator[Callable[[], float]]:
+    """Yields a function that times one prediction on the servers' core, in milliseconds."""
     env = os.environ | ONE_THREAD | {"MODEL": str(model), "BATCH": "1", "PORT": "0"}
     command = [*ONE_CORE, python_of("ours"), RIVALS / "without_server.py", json.dumps(WINE)]
-    return float(subprocess.check_output(command, env=env, text=True))
+    with subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as child:
+
+        def milliseconds() -> float:
+            print(file=child.stdin, flush=True)
+            return float(child.stdout.readline())
+
+        milliseconds()
+        yield milliseconds
 
 
 @contextmanager
@@ -141,12 +156,16 @@ def load(target: Target, callers: int, seconds: int) -> Load:
     return Load(rate, float(amount) * {"us": 0.001, "ms": 1, "s": 1000}[unit], failed)
 
 
-def measure(server: Callable[[], AbstractContextManager[Target]]) -> tuple[Load, Load]:
-    """Returns the figures for one caller and for many. The first second warms the server up."""
+def measure(server: Callable[[], AbstractContextManager[Target]], own_time: Callable[[], float]) -> Figures:
+    """The first second warms the server up. The machine's speed drifts, so the model is timed after each round."""
     with server() as target:
         until(lambda: answers(target))
         load(target, 1, 1)
-        return load(target, 1, max(SECONDS // 2, 1)), load(target, CALLERS, SECONDS)
+        rounds = [(load(target, 1, 1), own_time()) for _ in range(ROUNDS)]
+        many = load(target, CALLERS, SECONDS)
+    alone = [one for one, _ in rounds]
+    typical = Load(median(map(_rate, alone)), median(one.p99 for one in alone), sum(one.failed for one in alone))
+    return Figures(typical, median(1000 / one.rate - own for one, own in rounds), many)
 
 
 def compare(model: Path) -> tuple[list[str], bool]:
@@ -155,23 +174,28 @@ def compare(model: Path) -> tuple[list[str], bool]:
     servers["mlflow models serve"] = partial(rival, "MLflow", model, 1)
     for name in PACKAGES:
         servers |= {name: partial(rival, name, model, 1), f"{name}, batching": partial(rival, name, model, CALLERS)}
-    loads = {name: measure(server) for name, server in servers.items()}
-    plain, batching, before, *others = loads.values()
-    alone, best = plain[0].rate / max(one.rate for one, _ in others), max((many for _, many in others), key=_rate)
-    gain, lowest = batching[1].rate / best.rate, min(many.p99 for _, many in others)
-    own = own_milliseconds(model)
-    share = plain[0].added_to(own) / min(one.added_to(own) for one, _ in others)
+    with without_server(model) as own_time:
+        found = {name: measure(server, own_time) for name, server in servers.items()}
+        own = own_time()
+    plain, batching, before, *others = found.values()
+    alone = plain.one.rate / max(other.one.rate for other in others)
+    gain = batching.many.rate / max(other.many.rate for other in others)
+    share = plain.added / min(other.added for other in others)
+    is_measurable = all(figures.added > 0 for figures in found.values())
     lines = [f"| {model.name} | 1 caller | added to {own:.2f} ms | {CALLERS} callers |", "|---|---|---|---|"]
-    lines += (f"| {name} | {one} | {one.added_to(own):.2f} | {many} |" for name, (one, many) in loads.items())
-    lines += [
-        "",
-        f"- {alone:.2f}× the best rival with one caller (bound 1); with --batch {gain:.1f}× (bound 2)",
-        f"- we add {share:.2f} of what the best rival adds to the model's own time (aim {MOST_ADDED}), and "
-        f"{plain[0].added_to(own) / before[0].added_to(own):.2f} of what {RELEASE} adds",
-        "",
-    ]
+    lines += (f"| {name} | {each.one} | {each.added:.2f} | {each.many} |" for name, each in found.items())
+    lines += ["", f"- {alone:.2f}× the best rival with one caller (bound 1); with --batch {gain:.1f}× (bound 2)"]
+    if is_measurable:
+        lines.append(
+            f"- we add {share:.2f} of what the best rival adds to the model's own time (aim {MOST_ADDED}), and "
+            f"{plain.added / before.added:.2f} of what {RELEASE} adds"
+        )
+    else:
+        lines.append("- the model's own time varies by more than a server adds")
+    lines.append("")
     print("\n".join(lines), flush=True)
-    return lines, alone >= 1 and gain >= 2 and batching[1].p99 < lowest and not batching[1].failed
+    is_fast = alone >= 1 and gain >= 2 and batching.many.p99 < min(other.many.p99 for other in others)
+    return lines, is_fast and is_measurable and share <= MOST_ADDED and not (plain.one.failed or batching.many.failed)
 
 
 def _rate(measured: Load) -> float:
@@ -182,7 +206,7 @@ def main(names: list[str]) -> int:
     lines = [
         "Requests a second, with the 99th percentile in ms. One row a request, over loopback with open connections.",
         "All processes of a server are on one core, ours with HAProxy and its helper. wrk is on the other.",
-        f"{max(SECONDS // 2, 1)} s with one caller and {SECONDS} s with {CALLERS}, once each. Rivals have no gateway,",
+        f"The median of {ROUNDS} times 1 s with one caller, and {SECONDS} s with {CALLERS}. Rivals have no gateway,",
         f"and batches of {CALLERS} after 2 ms (BentoML chooses its own wait): {', '.join(PACKAGES.values())}.",
         "",
     ]

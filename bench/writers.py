@@ -14,7 +14,6 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -27,6 +26,8 @@ from results import Part, publish
 from snapshots import IMAGE, RCLONE, REMOTE
 from workbench import init_one_server
 from workbench_site import Member
+
+from mlops_infra.pod.contract.notes import NOTES
 
 WRITERS = 8
 CURL = 'curl -sf -m 60 --cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
@@ -111,26 +112,19 @@ def observed(ada: Member, run: str) -> Iterator[Phase]:
     phase.cpu = cpu_seconds() - before
 
 
-def time_of_listing(ada: Member, runs: list[dict[str, str]]) -> float:
-    """Returns the time at which MLflow lists the files of all these runs."""
-    listings = (f'{CURL} "{API}/mlflow-artifacts/artifacts?path={run["artifacts"]}/outputs"' for run in runs)
-    waits = "; ".join(f"until {each} | grep -q model.pt; do sleep 0.5; done" for each in listings)
-    return float(ada.shell(f"{waits}; date +%s.%N", timeout=1800))
-
-
 def write_at_once(ada: Member, mebibytes: int, way: str) -> Phase:
-    """A run of rclone ends after its upload. The files of `mlops` may arrive after their run's end."""
+    """The files of `mlops` may arrive after their run's end. Until then it has a note. Both ways look for one."""
     runs = []
     try:
         runs += (start_writer(ada, mebibytes, SAVING[way]) for _ in range(WRITERS))
         start = set_start(ada, runs)
         time.sleep(max(start - time.time(), 0))
-        with observed(ada, runs[0]["run"]) as phase, ThreadPoolExecutor() as pool:
-            listed = None if way == "rclone" else pool.submit(time_of_listing, ada, runs)
+        with observed(ada, runs[0]["run"]) as phase:
             ada.lab.kubectl(f"-n apps wait jobs {selector(runs)} --for=condition=complete --timeout=290s")
+            wait_for(lambda: '"pod"' not in ada.lab.kubectl(f"-n apps get {NOTES} -o jsonpath={{.data.*}}"), 1800, 0.5)
             phase.seconds = time.time() - start
-            if listed:
-                phase.seconds = max(phase.seconds, listed.result() - start)
+        if way != "rclone":
+            assert all("model.pt" in ada("pull", run["id"], "--list").stdout for run in runs)
     finally:
         if runs:
             clean_up(ada, runs)

@@ -1,4 +1,4 @@
-"""Prints the mean milliseconds of a prediction for the row that is given as JSON, as the rivals call the model."""
+"""For each line of its input, prints the mean milliseconds of a prediction for the row that is given as JSON."""
 
 import json
 import sys
@@ -11,4 +11,5 @@ model = served.load()
 rows = np.array([json.loads(sys.argv[1])])
 timer = timeit.Timer(lambda: model(rows))
 number, _ = timer.autorange()
-print(timer.timeit(10 * number) / (10 * number) * 1000)
+for _ in sys.stdin:
+    print(timer.timeit(number) / number * 1000, flush=True)
