@@ -10,7 +10,7 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.migrations import single_master_taint
 from mlops_infra.migrations.padded_numbers import with_running_numbers
 from mlops_infra.model.omitted import is_omitted

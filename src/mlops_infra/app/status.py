@@ -25,6 +25,7 @@ from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.observation import ETCD_MANIFEST, Observation
 from mlops_infra.kube import node as kube
 from mlops_infra.kube.ingress_service import INGRESS_LB, assigned_address
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import haproxy_hosts, public_address, uses_pool_address
 from mlops_infra.model.site import Site
@@ -115,7 +116,7 @@ def status_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
         probes[host.name] = probes.get(host.name, frozenset()) | {HAPROXY, BACKENDS, DISABLED}
     for host in cluster.all_hosts:
         probes[host.name] = probes.get(host.name, frozenset()) | {foreign_work_probe()}
-    at_api: set[Probe[Any]] = {kube.NODES}
+    at_api: set[Probe[Any]] = {NODES}
     if cluster.ml.has_stores:
         at_api.add(IN_NAMESPACES)
     if cluster.ingress.domain and uses_pool_address(cluster):
@@ -125,7 +126,7 @@ def status_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
 
 def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tuple[str, ...] = ()) -> Status:
     """The state from an observation. Also checks whether the kubeconfig file exists."""
-    by_name = None if observation.api.value(kube.NODES) is None else kube.nodes_in(observation.api)
+    by_name = None if observation.api.value(NODES) is None else nodes_in(observation.api)
     network = (name for addon in addons() if addon.is_pod_network for name in addon.workloads_of(cluster))
     away = maintained(cluster, observation.facts, observation.api)
     return Status(
@@ -159,7 +160,7 @@ def _has_users(cluster: Cluster, api: Facts) -> bool | None:
 def orphans_of(cluster: Cluster, api: Facts) -> dict[str, kube.Node]:
     """The Nodes that cluster.yaml does not have, by name."""
     declared = {host.name for host in cluster.nodes}
-    return {name: node for name, node in sorted(kube.nodes_in(api).items()) if name not in declared}
+    return {name: node for name, node in sorted(nodes_in(api).items()) if name not in declared}
 
 
 def _firewall_note(cluster: Cluster) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ from typing import Any
 
 from mlops_infra.core import ApiList, ApiObject, Command, Facts, Probe, Stat, Swaps, System, Unit
 from mlops_infra.doctor import scripts
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.registry import addons

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from mlops_infra.core import ApiList, Facts
 from mlops_infra.kube.objects import Object
 
 __all__ = [
@@ -13,16 +12,13 @@ __all__ = [
     "GPU_MEMORY",
     "GPU_PRODUCT",
     "MAINTENANCE",
-    "NODES",
     "POLICY",
     "REBOOT",
     "REMOVAL",
     "UPGRADE",
     "Node",
-    "nodes_in",
 ]
 
-NODES = ApiList("nodes", api_version="v1")
 UPGRADE = "mlops-infra/upgrade"
 """Its value is the new version."""
 MAINTENANCE, REBOOT, REMOVAL = "mlops-infra/maintenance", "mlops-infra/reboot", "mlops-infra/removal"
@@ -47,8 +43,3 @@ class Node(Object):
         self.upgrade = self.annotations.get(UPGRADE, "")
         self.maintenance = self.annotations.get(MAINTENANCE, "")
         self.group = "masters" if "node-role.kubernetes.io/control-plane" in self.labels else "workers"
-
-
-def nodes_in(api: Facts) -> dict[str, Node]:
-    """The answer to NODES, by name; empty if the API did not respond."""
-    return {node.name: node for node in map(Node, api.value(NODES) or ())}

@@ -6,15 +6,10 @@ from collections.abc import Collection, Iterable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from mlops_infra.core import ApiList, Facts
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity, selects
 
-__all__ = ["BUDGETS", "PODS", "WORKLOADS", "Budget", "Pod", "Workload", "demand", "pods_in"]
-
-PODS = ApiList("pods", api_version="v1")
-BUDGETS = ApiList("poddisruptionbudgets", api_version="policy/v1")
-WORKLOADS = {kind: ApiList(f"{kind.lower()}s", api_version="apps/v1") for kind in ("Deployment", "StatefulSet")}
+__all__ = ["Budget", "Pod", "Workload", "demand"]
 
 
 class Pod(Object):
@@ -76,11 +71,6 @@ class Workload(Object):
     def __init__(self, raw: Mapping[str, Any]) -> None:
         super().__init__(raw)
         self.wanted, self.ready = int(self.spec.get("replicas", 1)), int(self.status.get("readyReplicas") or 0)
-
-
-def pods_in(api: Facts) -> list[Pod]:
-    """Returns the pods in the answer to PODS that have not ended."""
-    return [pod for pod in map(Pod, api.value(PODS) or ()) if not pod.has_ended]
 
 
 def _requests(container: Mapping[str, Any]) -> Mapping[str, str]:

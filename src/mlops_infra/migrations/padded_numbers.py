@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import nodes_in
+from mlops_infra.kube.probes import nodes_in
 from mlops_infra.model.checks.doubts import respelled
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from mlops_infra.core import Facts
 from mlops_infra.errors import ConfigError
-from mlops_infra.kube.node import nodes_in
+from mlops_infra.kube.probes import nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_text
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT

@@ -24,7 +24,7 @@ from mlops_infra.core import (
     Script,
     bracketed,
 )
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.operations.scripted import done, operation, pending, unknown
 from mlops_infra.render import render
 

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.core import API, Change, Facts, FailurePolicy, Kind, Phase, Probe, Step, StepId
-from mlops_infra.kube.node import NODES, Node
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of

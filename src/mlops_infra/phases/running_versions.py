@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from mlops_infra.core import Facts, Package, Probe
-from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.phases.addon.registry import addons

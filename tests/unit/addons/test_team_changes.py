@@ -22,7 +22,7 @@ from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.core import ABSENT, ApiObject, CommandFact, Facts, Unknown
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.phases.access import VIEWER, team_record, team_record_probe, team_role
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL, EarlierOperators
 from mlops_infra.phases.record import FORMAT

@@ -10,7 +10,7 @@ from mlops_infra.app.running import as_running
 from mlops_infra.app.site.context import open_site
 from mlops_infra.core import ABSENT, Facts, Package, PackageFact
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.phases.host.runtime import runtime_phase
 from mlops_infra.phases.preflight.release import judge_releases
 

@@ -11,7 +11,7 @@ from mlops_infra.app.up import Converge
 from mlops_infra.app.user_files.before_apply import refused_file_findings, without_broken_addons
 from mlops_infra.core import ApiObject, Facts, Phase, Step
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT
 from mlops_infra.phases.host.kubelet_flags import FLAGS_FILE

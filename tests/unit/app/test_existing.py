@@ -31,7 +31,7 @@ from mlops_infra.engine.connect import Master
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG
 from mlops_infra.engine.protocol.parse_api import TOO_LARGE
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_text
 from mlops_infra.model.site import Site

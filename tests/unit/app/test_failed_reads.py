@@ -32,7 +32,7 @@ from mlops_infra.core import (
 from mlops_infra.engine.apply import GroupRun
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.engine.planner import plan_steps
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.record import CONFIG_COPY
 from mlops_infra.phases.running_versions import CONTAINERD

@@ -13,7 +13,7 @@ from mlops_infra.app.nodes.patch import Patch
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.core import ABSENT, CommandFact, Facts, Package, PackageFact, Plan, PlannedStep, StepId, Unit, Unknown
 from mlops_infra.errors import ExitCode, InfraError, UsageError
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import Updates
 from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe

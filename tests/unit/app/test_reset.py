@@ -19,7 +19,7 @@ from mlops_infra.app.site.context import open_site
 from mlops_infra.core import CommandFact, Facts, HostProblem, Plan, PlannedStep, StatFact, Unreadable
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.errors import Declined, ExitCode, InfraError, UnreachableError, UsageError
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.operations.removal import MEMBERS, leftovers
 from mlops_infra.phases.addon.waiting_files import FOLDERS
 from mlops_infra.ui.output import Output

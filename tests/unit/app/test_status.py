@@ -17,7 +17,7 @@ from mlops_infra.app.status import (
 from mlops_infra.core import ABSENT, API, CommandFact, Facts, HostProblem, StatFact, UnitFact
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.monitoring import Monitoring
 from mlops_infra.model.site import Site

@@ -22,7 +22,8 @@ from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import ExitCode, InfraError, UsageError
-from mlops_infra.kube.node import NODES, UPGRADE
+from mlops_infra.kube.node import UPGRADE
+from mlops_infra.kube.probes import NODES
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.terminal.console import Style
 from mlops_infra.ui.upgrade import _upgraded_text, state_text, upgrade_plan_text

@@ -55,7 +55,8 @@ from mlops_infra.core import (
 from mlops_infra.engine.observation import MANIFEST
 from mlops_infra.engine.run import Engine
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.node import DRAINED, MAINTENANCE, NODES
+from mlops_infra.kube.node import DRAINED, MAINTENANCE
+from mlops_infra.kube.probes import NODES
 from mlops_infra.operations.evidence import evidence, evidence_probes, join_status
 from mlops_infra.phases.kubeadm.config import cluster_configuration
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION

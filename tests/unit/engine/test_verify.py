@@ -26,7 +26,7 @@ from mlops_infra.engine.connect import Master
 from mlops_infra.engine.latest_facts import LatestFacts
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.run import Engine, Settings
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.phases.ready import NodesReady
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_objects import probe_of

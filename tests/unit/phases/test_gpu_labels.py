@@ -26,7 +26,8 @@ from mlops_infra.core import (
 )
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.run import Engine, Settings
-from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT, NODES
+from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT
+from mlops_infra.kube.probes import NODES
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.testing.platform import FakePlatform, FakeWire

@@ -19,7 +19,8 @@ from mlops_infra.app.scope import without_hosts
 from mlops_infra.core import ABSENT, ApiObject, CommandFact, Facts, OperationState, StepId
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.selection import Selection
-from mlops_infra.kube.node import DRAINED, MAINTENANCE, NODES, UPGRADE
+from mlops_infra.kube.node import DRAINED, MAINTENANCE, UPGRADE
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations import service
 from mlops_infra.operations.service import Reason, ServingNode

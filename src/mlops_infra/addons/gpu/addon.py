@@ -13,7 +13,7 @@ from mlops_infra.addons.gpu.labels import StaleGpuLabels, labels_phase, mixed_gp
 from mlops_infra.addons.gpu.report import REPORT, driver_findings, probes_of, status_line
 from mlops_infra.core import ApiObject, Facts, Phase, Probe, Resource, StepId
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.pod import PODS
+from mlops_infra.kube.probes import PODS
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.capabilities import HealthCount, IsMonitored, OnHost, Reports, RunsOnHosts, StatusLines

@@ -14,7 +14,7 @@ from mlops_infra.core import Facts, Probe
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, api_probes, on_host
 from mlops_infra.doctor.evidence.addons import LAST
 from mlops_infra.doctor.view import View
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 

@@ -16,7 +16,8 @@ from typing import Any
 from mlops_infra.addons.gpu.host import gpu_hosts, is_managed
 from mlops_infra.addons.gpu.report import REPORT, GpuType, gpu_types
 from mlops_infra.core import Absent, Change, Command, Facts, FailurePolicy, Kind, Phase, Probe, Shell, Step, scaled
-from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT, NODES, Node, nodes_in
+from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT, Node
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.context import PhaseContext

@@ -13,8 +13,7 @@ from mlops_infra.addons.gpu.driver import DRIVER, PLUGIN_SETTINGS, TOOLKIT
 from mlops_infra.addons.gpu.host import RESTART_PLUGIN, is_managed, resource_of
 from mlops_infra.core import Command, Facts, Package, Probe, Stat, System
 from mlops_infra.core.foreign_work import GPU_PROCESSES
-from mlops_infra.kube.node import NODES
-from mlops_infra.kube.pod import PODS
+from mlops_infra.kube.probes import NODES, PODS
 from mlops_infra.model.checks.gpu import oldest_toolkit
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older

@@ -7,8 +7,8 @@ from typing import Any
 
 from mlops_infra.addons.ml.shared import NAMESPACE, instances_of
 from mlops_infra.core import ApiObject, Facts, Probe
-from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.kube.objects import Object
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ml import SEAWEEDFS

@@ -11,8 +11,8 @@ from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import Facts, Plan, Probe, Resource
 from mlops_infra.kube.fit import holds
-from mlops_infra.kube.node import NODES
 from mlops_infra.kube.objects import Object, quantity
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.capabilities import IsMonitored
 from mlops_infra.phases.addon.manifests import manifests

@@ -7,8 +7,7 @@ from typing import Any
 from mlops_infra.addons.queue.kueue import GROUP, VERSION, WORKLOADS
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.core import Absent, ApiList, Facts, Probe
-from mlops_infra.kube.node import NODES
-from mlops_infra.kube.pod import PODS
+from mlops_infra.kube.probes import NODES, PODS
 from mlops_infra.kube.queue import QueuedJob, queued_jobs
 
 __all__ = ["JOB_PROBES", "QUEUES", "jobs_in"]

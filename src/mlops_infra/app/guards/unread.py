@@ -11,7 +11,7 @@ from mlops_infra.app.scope import ProbesByHost
 from mlops_infra.core import API, ApiObject, Facts, Probe, ReadText, Sha256, Stat
 from mlops_infra.engine.failed_reads import FailedReads, failed_reads, is_built_in, unread_error
 from mlops_infra.engine.observation import Observation, is_api_probe
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import NAME as ACCESS
 from mlops_infra.phases.addon.capabilities import KeepsData

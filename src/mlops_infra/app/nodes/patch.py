@@ -22,7 +22,8 @@ from mlops_infra.doctor.probes import HAPROXY
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
-from mlops_infra.kube.node import NODES, REBOOT
+from mlops_infra.kube.node import REBOOT
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.driver import DriverState

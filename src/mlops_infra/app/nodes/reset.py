@@ -24,7 +24,7 @@ from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
-from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, leftovers, members_of

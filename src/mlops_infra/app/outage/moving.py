@@ -10,7 +10,8 @@ from mlops_infra.app.outage.leaving import Leaving
 from mlops_infra.app.outage.workloads import wait_while, why_no_pod
 from mlops_infra.core import Facts, Operation, Phase, Step
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.pod import WORKLOADS, Pod, Workload, pods_in
+from mlops_infra.kube.pod import Pod, Workload
+from mlops_infra.kube.probes import WORKLOADS, pods_in
 from mlops_infra.operations.replica_move import ReplicaMove
 
 __all__ = ["Move", "NotMovedError"]

@@ -18,7 +18,8 @@ from mlops_infra.core import Phase, Plan, PlannedOperation, PlannedStep, StepId
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.node import POLICY, Node, nodes_in
+from mlops_infra.kube.node import POLICY, Node
+from mlops_infra.kube.probes import nodes_in
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import DRAIN, RETURN, Reason
 from mlops_infra.phases.host.declared import DECLARED

@@ -24,7 +24,7 @@ from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.quorum import PATIENCE
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.kube.node import nodes_in
+from mlops_infra.kube.probes import nodes_in
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.foreign_work import foreign_work_of

@@ -12,9 +12,10 @@ from mlops_infra.app.storage import CLAIMS, CLASSES, VOLUMES, state_of
 from mlops_infra.core import API
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import NODES, Node, nodes_in
+from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object
-from mlops_infra.kube.pod import BUDGETS, PODS, WORKLOADS, Budget, Workload, pods_in
+from mlops_infra.kube.pod import Budget, Workload
+from mlops_infra.kube.probes import BUDGETS, NODES, PODS, WORKLOADS, nodes_in, pods_in
 from mlops_infra.kube.quota import QUOTAS
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host

@@ -13,8 +13,8 @@ from mlops_infra.common.waiting import attempts
 from mlops_infra.core import API, ApiList, Facts
 from mlops_infra.engine.errors import NoMajority
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.node import NODES, nodes_in
-from mlops_infra.kube.pod import PODS, WORKLOADS, Pod, Workload, pods_in
+from mlops_infra.kube.pod import Pod, Workload
+from mlops_infra.kube.probes import NODES, PODS, WORKLOADS, nodes_in, pods_in
 from mlops_infra.model.sections.units import seconds_of
 
 __all__ = ["wait_for_jobs", "wait_for_releases", "wait_for_workloads", "wait_while", "why_no_pod"]

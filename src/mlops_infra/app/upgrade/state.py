@@ -9,7 +9,7 @@ from mlops_infra.app.outage.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Facts
-from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.host.running_node import JOINED

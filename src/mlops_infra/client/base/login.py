@@ -18,9 +18,9 @@ import typer
 
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.files import Unreadable, read_text
-from mlops_infra.pod.common.wait_for_platform import present_login
 from mlops_infra.pod.contract.names import INSIDE
 from mlops_infra.pod.contract.order import Inside
+from mlops_infra.pod.contract.run_login import present_login
 
 NEW_GRANT = "Ask your administrator for a file from `mlops-infra access kubeconfig`, then run: mlops login FILE"
 _BESIDE = "$mlops_infra_files/"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from dataclasses import replace
 from pathlib import Path
 
@@ -169,6 +168,8 @@ def notebook(
         any(options.limits().values()) or options.changes_environment or env_files or name or detach or dry_run
     ):
         raise UsageError("A running notebook cannot be changed", remedy=f"mlops notebook {id_}")
+    import secrets
+
     from mlops_infra.client.cli.attached import announce, open_notebook
     from mlops_infra.client.project.defaults import completed
     from mlops_infra.client.runs.last_run import remember_run

@@ -34,6 +34,7 @@ from mlops_infra.pod.contract.folders import CLAIM_PREFIX
 from mlops_infra.pod.contract.jobs import (
     ID,
     PARENT_TAG,
+    PROGRESS,
     TIMED_OUT,
     WAITS,
     failure_of,
@@ -50,7 +51,6 @@ from mlops_infra.pod.contract.store_needs import UNFINISHED_PODS
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders
 from mlops_infra.pod.jobs.objects import GRACE
-from mlops_infra.pod.jobs.sweep import PROGRESS
 
 ENDPOINT_TAG, RESUMES_TAG = "mlops.endpoint", "mlops.resumes"
 SAVING_GOES_ON = "Ctrl-C ends only the wait, and not the saving."

@@ -7,10 +7,9 @@ from dataclasses import dataclass
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run, run_of, stop, wait_until_saved
-from mlops_infra.client.serving.serving_objects import subdomain
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper
+from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper, subdomain
 from mlops_infra.pod.contract.jobs import is_leaving
 from mlops_infra.pod.contract.programs_release import is_endpoint_outdated
 from mlops_infra.pod.serving.switching import (

@@ -15,7 +15,7 @@ from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.contract.downloads import with_python_of
-from mlops_infra.pod.contract.endpoints import ENDPOINT, LONGEST_WAIT, PERMIT, PERMIT_VOLUME, ROLLING, SERVES
+from mlops_infra.pod.contract.endpoints import ENDPOINT, LONGEST_WAIT, PERMIT, PERMIT_VOLUME, ROLLING, SERVES, subdomain
 from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT, OWN_LOGIN, SERVING_LOGIN, SHARED_CLAIM
 from mlops_infra.pod.contract.order import Gateway, Gpus, Rollout
 from mlops_infra.pod.contract.recipe import Recipe
@@ -112,11 +112,6 @@ class Version:
     gpus: Gpus
     in_secret: Collection[str] = ()
     """The variables of the recipe whose values are in the version's Secret."""
-
-
-def subdomain(name: str, team: str) -> str:
-    """Returns the first part of an endpoint's host name. The platform's certificate covers only that one level."""
-    return f"{name}-{team}" if team else name
 
 
 def gateway_image(settings: Settings) -> str:

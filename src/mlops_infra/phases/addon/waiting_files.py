@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from mlops_infra.common.text import some_of
 from mlops_infra.core import ApiList, Command, Facts
-from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.kube.objects import Object
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod.contract.names import NOTES_MAP

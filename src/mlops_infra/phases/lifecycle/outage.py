@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from mlops_infra.core import Facts, FailurePolicy, Operation, Phase, Step, StepId
-from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.kube.probes import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Deployment, Drain, Reason, ServingNode

@@ -5,17 +5,14 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from pathlib import Path
 from typing import TypeVar
 
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.notes import obstacle
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError, ignoring
-from mlops_infra.pod.contract.names import LOGIN_FOLDER
 from mlops_infra.pod.contract.notes import FULL_STORE, LOGIN_IS_REFUSED, Note, read_notes
-from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, USER
+from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, USER, present_login
 
 _RETRIED_EVERY = 5
 _WITH_GPUS = 120
@@ -29,13 +26,6 @@ _NO_LOGIN = (
     "`mlops-infra doctor --only ml`. If that finds nothing, stop the run and start it again"
 )
 _Result = TypeVar("_Result")
-
-
-def present_login() -> dict[str, str]:
-    """Returns this pod's variables, with the login that its Secret has now."""
-    with suppress(OSError):
-        return {**os.environ, **{file.name: file.read_text("utf-8") for file in Path(LOGIN_FOLDER).glob("MLFLOW_*")}}
-    return dict(os.environ)
 
 
 def _reason_for(error: RequestError) -> str:

@@ -48,3 +48,8 @@ def why_unscheduled(pods: list[Json]) -> str:
             if condition.get("reason") == "Unschedulable":
                 return str(condition["message"])
     return ""
+
+
+def subdomain(name: str, team: str) -> str:
+    """Returns the first part of an endpoint's host name. The platform's certificate covers only that one level."""
+    return f"{name}-{team}" if team else name

@@ -19,6 +19,8 @@ TIMED_OUT = 124
 RANK = "batch.kubernetes.io/job-completion-index"
 WAITS = "mlops/waits"
 """The annotation of a Job that says why its pod waits for the platform."""
+PROGRESS = "mlops/progress"
+"""The annotation of a sweep's Job that says how far it is."""
 IS_SEEN = "mlops/is-seen"
 """The annotation of a failed Job whose result the script of a schedule has got."""
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")

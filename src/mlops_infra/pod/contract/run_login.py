@@ -9,8 +9,11 @@ from __future__ import annotations
 
 import hmac
 import os
+from contextlib import suppress
+from pathlib import Path
 
 from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.names import LOGIN_FOLDER
 
 TICKET = "mlops/login"
 """The label with the ticket, on the Jobs and the pods that use its login."""
@@ -55,3 +58,10 @@ def add_ticket(job: Json, ticket: str) -> None:
     if ticket:
         job["metadata"]["labels"][TICKET] = ticket
         job["spec"]["template"]["metadata"]["labels"][TICKET] = ticket
+
+
+def present_login() -> dict[str, str]:
+    """Returns this pod's variables, with the login that its Secret has now."""
+    with suppress(OSError):
+        return {**os.environ, **{file.name: file.read_text("utf-8") for file in Path(LOGIN_FOLDER).glob("MLFLOW_*")}}
+    return dict(os.environ)

@@ -13,14 +13,12 @@ from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.jobs import ID, PARENT, PARENT_TAG, exit_code_of, why_stopped_as_idle
+from mlops_infra.pod.contract.jobs import ID, PARENT, PARENT_TAG, PROGRESS, exit_code_of, why_stopped_as_idle
 from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.jobs.children import Launcher, derived_id
 from mlops_infra.pod.jobs.last_files import unsaved_runs
 from mlops_infra.pod.jobs.trials import NOT_STARTED, Trial, read_trials, table_of, title_of, with_values
 
-PROGRESS = "mlops/progress"
-"""The annotation of a sweep's Job that says how far it is."""
 _STOPPED = -1
 """In place of the exit code of a run that was stopped, by somebody or for its idle GPUs."""
 _IMAGES_CHECKED_EVERY = 15

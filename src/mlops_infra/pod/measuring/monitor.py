@@ -13,10 +13,10 @@ from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.load_queries import counters_in
 from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.common.wait_for_platform import present_login
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.load import LOAD, STOPPED_AS_IDLE, Load
 from mlops_infra.pod.contract.order import Order
+from mlops_infra.pod.contract.run_login import present_login
 from mlops_infra.pod.jobs.children import site_settings
 from mlops_infra.pod.measuring.idle_gpus import IdleGpus
 from mlops_infra.pod.measuring.memory_kills import MemoryKills

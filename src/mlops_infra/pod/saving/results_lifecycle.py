@@ -22,11 +22,12 @@ from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.notes import end_run, obstacle, remove_note
 from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.tracking import Tracking, log_name
-from mlops_infra.pod.common.wait_for_platform import Waiting, present_login
+from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.names import RUNS_FOLDER
 from mlops_infra.pod.contract.notes import Note, Origin, read_notes, write_note
 from mlops_infra.pod.contract.order import Order
+from mlops_infra.pod.contract.run_login import present_login
 from mlops_infra.pod.node_cache.cache import CACHE
 from mlops_infra.pod.saving.copying import Copier
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError

@@ -22,7 +22,8 @@ from mlops_infra.app.init.existing.read import (
 )
 from mlops_infra.engine.protocol.parse_api import TOO_LARGE
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.node import NODES, Node
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.loading.problem import Mark, Problem
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
 from mlops_infra.model.sections.storage import LOCAL_PATH

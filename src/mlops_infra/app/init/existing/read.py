@@ -21,7 +21,7 @@ from mlops_infra.engine.failed_reads import require_reads
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation, ProbeSet
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.errors import Declined, InfraError, UsageError
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.probes import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import Loaded
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host

@@ -32,7 +32,7 @@ from mlops_infra.doctor.evidence.masters import MASTER, master_lines
 from mlops_infra.doctor.probes import ScriptOutput, control_plane_of_masters
 from mlops_infra.doctor.view import View
 from mlops_infra.engine.quorum import majority
-from mlops_infra.kube.node import nodes_in
+from mlops_infra.kube.probes import nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.evidence import DATA_GONE, ETCD_DATA

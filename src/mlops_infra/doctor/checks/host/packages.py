@@ -14,8 +14,8 @@ from mlops_infra.doctor.evidence.needs import machine_needs
 from mlops_infra.doctor.evidence.plan_changes import brief_of, changes_of, drifted, evidence_of
 from mlops_infra.doctor.probes import MACHINE, SYSTEM, output_of
 from mlops_infra.doctor.view import View
-from mlops_infra.kube.node import NODES as NODE_LIST
-from mlops_infra.kube.node import nodes_in
+from mlops_infra.kube.probes import NODES as NODE_LIST
+from mlops_infra.kube.probes import nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.driver import KERNEL, release_in
