@@ -34,7 +34,7 @@ class Case:
 
 
 URL = "http://127.0.0.1"
-SERVER = "--port=8000 --replicas=1 --max-replicas=1 --cpus=0.05 -- python -m http.server"
+SERVER = "--canary=1s --port=8000 --replicas=1 --max-replicas=1 --cpus=0.05 -- python -m http.server"
 CLIENT = (
     Case("--help", LOCAL),
     Case("docs run", LOCAL),
