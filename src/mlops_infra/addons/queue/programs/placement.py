@@ -13,6 +13,7 @@ from mlops_infra.kube.fit import requests_of, reserved_nodes
 from mlops_infra.kube.guarantees import PERSON, WORKLOAD
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import GROUPS, Api, path_of
+from mlops_infra.pod.contract.names import CACHE_CLAIM, RUNS_CLAIM, TOOLS_CLAIM
 
 KUEUE = f"/apis/{GROUPS['workloads']}"
 GATE = "kueue.x-k8s.io/topology"
@@ -23,6 +24,8 @@ QUEUED_CLASS = "mlops-queued"
 """The priority class that exempts the pods of a team's queued Job from the quota of what is not queued."""
 Getter = Callable[[str], Json | None]
 """Returns the object at a path of the API, if there is one."""
+_ON_EVERY_NODE = (CACHE_CLAIM, RUNS_CLAIM, TOOLS_CLAIM)
+"""The claims of every run. Reading them would only delay its start."""
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 
@@ -127,6 +130,8 @@ def node_terms(get: Getter, namespace: str, spec: Json) -> Iterator[list[Json]]:
     if name := spec.get("nodeName"):
         yield [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}]
     for source in filter(None, (volume.get("persistentVolumeClaim") for volume in spec.get("volumes", ()))):
+        if source["claimName"] in _ON_EVERY_NODE:
+            continue
         claim = get(path_of(namespace, f"persistentvolumeclaims/{quote(source['claimName'], safe='')}"))
         if not claim or not claim["spec"].get("volumeName"):
             continue
