@@ -108,13 +108,14 @@ def command_without_libraries(module: str, *arguments: str) -> list[str]:
     return ["python3", "-c", start, *arguments]
 
 
-def script(module: str) -> str:
+def script(module: str, compiled_in: str = "") -> str:
     """Returns the text of a file in the ConfigMap that runs a module, for a path that callers rely on.
 
-    It uses the archive beside it, which a pod has even before `up` replaces it.
+    It uses the archive beside it, which a pod has even before `up` replaces it. `compiled_in` is as for `command`.
     """
+    cache = f"sys.pycache_prefix = {compiled_in!r}\n" if compiled_in else ""
     archive = f"os.path.join(os.path.dirname(__file__), {KEY!r})"
-    return f"import os, sys\nsys.path[0] = {archive}\nfrom {entry.__name__} import run\nrun({module!r})\n"
+    return f"import os, sys\n{cache}sys.path[0] = {archive}\nfrom {entry.__name__} import run\nrun({module!r})\n"
 
 
 def _path_of(module: str) -> str:

@@ -9,6 +9,7 @@ from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.pod import shipping
+from mlops_infra.pod.contract.names import SERVER_COMPILED
 
 __all__ = ["FREEING_KEY", "MLFLOW", "tracking_objects"]
 
@@ -34,7 +35,8 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
     programs = shipping.Programs(_SERVER, image_has_libraries=True)
     # Scripts on the masters run /etc/mlflow/admin.py.
-    files = {"auth.ini": _LOGINS, "admin.py": shipping.script(f"{_PACKAGE}.admin"), **programs.files}
+    admin = shipping.script(f"{_PACKAGE}.admin", compiled_in=SERVER_COMPILED)
+    files = {"auth.ini": _LOGINS, "admin.py": admin, **programs.files}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),

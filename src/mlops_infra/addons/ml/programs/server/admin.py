@@ -8,6 +8,7 @@ import time
 import urllib.request
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from functools import cache
 from typing import Any
 
 from mlops_infra.pod.contract.store_needs import QUERIES, Need, UnreadableNeedsError, read_needs
@@ -171,8 +172,9 @@ def unmet_needs() -> None:
 
     client = boto3.client("s3")
     bucket = Bucket(os.environ["ARTIFACTS"], lambda: client)
+    has = cache(bucket.has)  # The runs of a sweep share their code.
     for need in needs:
-        if missing := tuple(path for path in need.paths(TEAMS) if not bucket.has(path)):
+        if missing := tuple(path for path in need.paths(TEAMS) if not has(path)):
             sys.stdout.write(json.dumps(asdict(replace(need, files=missing))) + "\n")
 
 

@@ -4,6 +4,7 @@
 """
 
 import functools
+import gc
 import multiprocessing
 import os
 import sys
@@ -62,6 +63,8 @@ def serve(port: str, destination: str) -> None:
     app = transfers.gathered(freeing_routes.served(downloads.create_app()))
     app = room_routes.served(room, app)
     app = signed_uploads.served(room, destination, app)
+    # Otherwise each full collection walks through all of MLflow's objects, and holds up every request meanwhile.
+    gc.freeze()
     uvicorn.run(
         workspaces.confined(node_keepers.limited(room.sizes.sql, operators.identified(app))),
         host="0.0.0.0",  # noqa: S104 - in the pod
