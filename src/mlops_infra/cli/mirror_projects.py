@@ -30,7 +30,7 @@ from mlops_infra.mirror.wheels import Wheels
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.pod.common.build_tools import TOOLS
 from mlops_infra.pod.common.environment import headless, resolve, shared_part
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.uv_program import UvError
 from mlops_infra.pod.contract.downloads import PUBLIC, end_of, with_python_of
 from mlops_infra.pod.contract.recipe import Needs

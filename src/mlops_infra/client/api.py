@@ -242,7 +242,10 @@ class Client:
         """
         check_words("paths", paths)
         session, found = self.session, self._find(run)
-        if found.has_ended and not snapshot:
+        if found.state == "finished" and found.nodes == 1 and not snapshot:
+            # Its pod has reported that as its last step, and takes seconds more to end.
+            runs.wait_for_uploads(session, [found.id], self._say)
+        elif found.has_ended and not snapshot:
             runs.wait_until_saved(session, [found], self._say)
         check_not_removed(session, found.id, found.artifacts, self._say)
         folder = self._folder / to if to else None

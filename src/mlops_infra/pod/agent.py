@@ -21,9 +21,10 @@ from threading import Thread
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
-from mlops_infra.pod.common.job import DISK_REMEDY, MEMORY_REMEDY, Job, RunError, StoppedError
+from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.program import Program
+from mlops_infra.pod.common.run_error import DISK_REMEDY, MEMORY_REMEDY, RunError
 from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, IDLE_TAG, Tracking, tags_of
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError
@@ -40,8 +41,6 @@ from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.failed_starts import refuse_another_start
 from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
 from mlops_infra.pod.jobs.schedule import set_up_schedule
-from mlops_infra.pod.jobs.stored_weights import StoredWeights
-from mlops_infra.pod.jobs.sweep import RunningSweep
 from mlops_infra.pod.jobs.variables import with_values_from
 from mlops_infra.pod.measuring.monitor import Monitor
 from mlops_infra.pod.node_cache import cache
@@ -52,7 +51,6 @@ from mlops_infra.pod.node_cache.weights import copy_weights
 from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.serving.content import digest_of_files, digest_of_folder
-from mlops_infra.pod.serving.release import Release
 from mlops_infra.pod.snapshots.restore import fetch_code
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
 from mlops_infra.pod.watchdogs.disk import HomeCache, watch_disk
@@ -129,6 +127,8 @@ class Agent:
         if client := recipe.client:
             when_possible(lambda: install_client(client, self.tracking, self.log.say))
         if recipe.sweep:
+            from mlops_infra.pod.jobs.sweep import RunningSweep
+
             RunningSweep(self.order, self.job, self.tracking, self.waiting, self.log).run(keeping.save_log)
             return 0
         if recipe.timetable:
@@ -145,6 +145,10 @@ class Agent:
         return self.supervise(keeping, self.start_script(first_address, is_new="logs" not in stored))
 
     def release(self, rollout: Rollout, keeping: Keeping, files: str) -> None:
+        # Each run would wait for these imports.
+        from mlops_infra.pod.jobs.stored_weights import StoredWeights
+        from mlops_infra.pod.serving.release import Release
+
         deployment = rollout.serving["deployments"]["metadata"]["name"]
         if copies := StoredWeights.of_release(self.recipe.weights, deployment, self.job, self.log.say):
             self.waiting.when_possible(lambda: copies.prepare_copy(self.tracking))

@@ -13,7 +13,7 @@ import time
 from threading import Event
 
 from mlops_infra.pod.common.environment import WORK
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.folders import DATA_VARIABLE, is_folder

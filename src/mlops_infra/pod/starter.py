@@ -12,7 +12,8 @@ from pathlib import Path
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.job import RunError, refuse_missing_images
+from mlops_infra.pod.common.job import refuse_missing_images
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
 from mlops_infra.pod.common.web import RequestError

@@ -17,7 +17,7 @@ import pytest
 from mlops_infra.addons.ml.programs.keeper import garage
 from mlops_infra.addons.workbench.report import Report
 from mlops_infra.pod import node_keeper
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.node_cache import cache, cache_contents, guarded_walk
 from mlops_infra.pod.node_cache.cache_contents import Contents
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within

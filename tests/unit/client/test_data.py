@@ -6,7 +6,7 @@ import pytest
 
 from mlops_infra.client.base.run_options import data_sets
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.node_cache import data

@@ -18,7 +18,7 @@ from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.env_files import EnvFiles
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.runs import exec_channel, exec_setup, exec_sync, pull
-from mlops_infra.client.runs.exec_channel import Connection, Receiver, remembered_connection
+from mlops_infra.client.runs.exec_channel import Connection, Receiver, remembered_connection, reopened
 from mlops_infra.client.runs.exec_command import execute, run_line, shell_line
 from mlops_infra.client.runs.exec_sync import Record, send_changes
 from mlops_infra.errors import ConfigError, InfraError
@@ -327,12 +327,12 @@ def test_an_open_connection_serves_neither_a_revoked_nor_an_expired_grant(notebo
     (tmp_path / "sockets").mkdir(0o700)
     Connection(ID, str(ssh), "host", [], str(tmp_path / "sockets/one")).remember(ID)
     session = SimpleNamespace(login=current(), namespace="team", api=lambda *_, **__: {"status": {"allowed": False}})
-    with pytest.raises(InfraError, match="no longer allows"):
-        execute(ID, ["true"], notebook.project, session, print, overwrite=False)
+    with pytest.raises(InfraError, match="no longer allows"), reopened(ID) as earlier:
+        execute(ID, ["true"], notebook.project, session, print, earlier=earlier, overwrite=False)
     assert (tmp_path / "closed").exists()
     write(home(), {"login.json": json.dumps(asdict(replace(login, expires="2020-01-01T00:00:00+00:00")))})
-    with pytest.raises(ConfigError, match="expired"):
-        execute(ID, ["true"], notebook.project, session, print, overwrite=False)
+    with pytest.raises(ConfigError, match="expired"), reopened(ID):
+        pass
 
 
 @pytest.fixture

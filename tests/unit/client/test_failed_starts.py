@@ -2,7 +2,7 @@
 
 import pytest
 
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.jobs.failed_starts import refuse_another_start
 
 

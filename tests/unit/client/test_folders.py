@@ -11,7 +11,7 @@ from mlops_infra.client.base.folders import refuse_unusable_folders
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs.runs import run_of, with_reasons
 from mlops_infra.client.serving.renewed_template import renewed_template
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.folders import FOLDERS_MAP, LABEL_PREFIX
 from mlops_infra.pod.contract.recipe import Recipe, Sweep
 from mlops_infra.pod.jobs.folder_mounts import claimed_folders, mounted_folders

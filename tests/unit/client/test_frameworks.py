@@ -6,8 +6,8 @@ from unittest.mock import Mock
 import pytest
 
 from mlops_infra.client.self_test import SelfTest
-from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.program import GPU_QUERY
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.install import frameworks
 from mlops_infra.pod.install.cuda import Gpu, check_driver, gpus_in, newest_cuda

@@ -7,7 +7,7 @@ import shutil
 import pytest
 from stand_in_store import ARTIFACTS, AWAY, wait_together
 
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.recipe import Earlier
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.history import History, last_snapshots

@@ -15,7 +15,7 @@ import pytest
 
 from mlops_infra.mirror import httpd
 from mlops_infra.pod.common import environment
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.install.builds import Installer, settings_of_builds

@@ -8,7 +8,7 @@ import pytest
 from stand_in_hub import COMMIT, GIB, gguf, prepared, stand_in_hub  # noqa: F401 - a fixture
 
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.gateway_helper import engine_samples

@@ -91,3 +91,16 @@ def test_ps_imports_only_what_it_needs(tmp_path, monkeypatch):
 def test_the_commands_need_no_module_that_windows_lacks():
     modules = ", ".join(f"mlops_infra.client.{name}" for name in ("api", "cli.attached", "runs.ssh"))
     subprocess.run([sys.executable, "-c", f"import sys; sys.modules['fcntl'] = None; import {modules}"], check=True)
+
+
+@pytest.mark.parametrize(
+    ("module", "unneeded"),
+    [
+        ("client.cli.listing", ["mlops_infra.core", "mlops_infra.client.serving.gateway", "httpx", "asyncio"]),
+        ("client.runs.exec_channel", ["urllib3"]),
+        ("pod.agent", ["mlops_infra.pod.serving.release", "mlops_infra.pod.jobs.sweep"]),
+    ],
+)
+def test_what_people_wait_for_imports_only_what_it_needs(module, unneeded):
+    script = f"import sys, mlops_infra.{module}; print(*sys.modules)"
+    assert not set(unneeded) & set(subprocess.check_output([sys.executable, "-c", script], text=True).split())

@@ -11,7 +11,8 @@ import pytest
 
 from mlops_infra.pod.common import log
 from mlops_infra.pod.common.environment import headless, shared_part
-from mlops_infra.pod.common.job import RunError, refuse_another_eviction
+from mlops_infra.pod.common.job import refuse_another_eviction
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.install.cuda import check_driver
 from mlops_infra.pod.shipping import LIBRARIES
 from mlops_infra.pod.watchdogs import disk

@@ -15,7 +15,7 @@ from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.pod.common import environment
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.uv_program import Uv
 
 TOML, LIST, URL = "pyproject.toml", "requirements.txt", "https://example.org/simple"

@@ -11,7 +11,7 @@ import pytest
 from stand_in_platform import SETTINGS
 
 from mlops_infra.client.serving import weights_usage
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.recipe import Weights

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.install import stored_environment
 from mlops_infra.pod.serving import archives
 from mlops_infra.pod.snapshots.restore import digest_of_file

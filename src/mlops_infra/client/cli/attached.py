@@ -16,7 +16,7 @@ from mlops_infra.client.runs.runs import Run, stop, stop_with_children, wait_unt
 from mlops_infra.client.runs.save_status import Kept, after_stop, final_state
 from mlops_infra.client.runs.submit import trials_of
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.pod.common.job import IMAGE_REMEDY
+from mlops_infra.pod.common.run_error import IMAGE_REMEDY
 from mlops_infra.pod.common.web import RequestError
 
 

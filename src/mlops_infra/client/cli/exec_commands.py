@@ -32,7 +32,11 @@ def exec_in_notebook(
         raise UsageError("There is no command to run", remedy="mlops exec ID -- python train.py")
     if as_json:
         raise UsageError("`mlops exec` has no --json, because its output is the command's")
-    from mlops_infra.client.runs.exec_command import execute
+    from mlops_infra.client.runs.exec_channel import reopened
 
-    screen = Screen(as_json=False)
-    return execute(id_, command, Path(), shared.session(), screen.say, overwrite=overwrite)
+    with reopened(id_) as earlier:
+        # These imports take about as long as the receiver's start in the notebook.
+        from mlops_infra.client.runs.exec_command import execute
+
+        say = Screen(as_json=False).say
+        return execute(id_, command, Path(), shared.session(), say, earlier=earlier, overwrite=overwrite)

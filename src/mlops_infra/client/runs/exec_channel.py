@@ -9,8 +9,8 @@ import shlex
 import stat
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -179,3 +179,14 @@ class Receiver:
             for chunk in chunks:
                 requests.write(chunk)
             requests.flush()
+
+
+@contextmanager
+def reopened(name: str) -> Iterator[tuple[Connection, Receiver] | None]:
+    """Yields the connection that an earlier call has left open, if there is one, with a receiver that is starting."""
+    if not (connection := remembered_connection(name)):
+        yield None
+        return
+    # If the connection has closed, ssh must not open one.
+    with closing(Receiver(connection.ssh("-T", "-oProxyCommand=false"), connection.id)) as receiver:
+        yield connection, receiver

@@ -16,7 +16,7 @@ from mlops_infra.client.base.login import NEW_GRANT, home
 from mlops_infra.client.base.session import ForbiddenError, Session
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.project.typed_command import understood
-from mlops_infra.client.runs.exec_channel import Connection, Receiver, remembered_connection
+from mlops_infra.client.runs.exec_channel import Connection, Receiver
 from mlops_infra.client.runs.exec_sync import Record, send_changes
 from mlops_infra.client.runs.pod_access import may_use
 from mlops_infra.errors import ExitCode
@@ -33,15 +33,16 @@ def execute(
     session: Session,
     say: Callable[[str], None],
     *,
+    earlier: tuple[Connection, Receiver] | None,
     overwrite: bool,
 ) -> int:
-    """Returns the command's exit code. Raises InfraError if it was not run, or if the connection is lost."""
+    """Returns the command's exit code. Raises InfraError if it was not run, or if the connection is lost.
+
+    `earlier` is what `reopened` yields.
+    """
     with ExitStack() as stack:
-        receiver = None
-        if connection := remembered_connection(name):
-            # It starts while the grant and the files are read. If the connection has closed, ssh must not open one.
-            shell = connection.ssh("-T", "-oProxyCommand=false")
-            receiver = stack.enter_context(closing(Receiver(shell, connection.id)))
+        connection, receiver = earlier or (None, None)
+        if connection:
             _refuse_revoked_grant(session, connection)
         # Not the memory of `mlops run`: each use keeps only what it has needed.
         tree = read_tree(folder, memory=home() / "exec")

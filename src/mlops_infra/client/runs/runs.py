@@ -6,7 +6,7 @@ import itertools
 import json
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
@@ -390,6 +390,11 @@ def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str],
         if seconds == 5:
             say(f"waiting up to {GRACE} s for the program to end, and for its last files")
         time.sleep(1)
+    wait_for_uploads(session, ids, say)
+
+
+def wait_for_uploads(session: Session, ids: Collection[str], say: Callable[[str], None]) -> None:
+    """Waits while a node keeper uploads the last files of these runs."""
     for seconds in itertools.count():
         notes = (note for note in read_notes(session.api) if note.origin.id in ids)
         uploads = [note for note in notes if not (note.why or note.is_lost or is_silent(note))]

@@ -38,7 +38,7 @@ from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.full_disks import with_room
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.folders import folder_names, is_folder
 from mlops_infra.pod.contract.formats import NewerFormatError

@@ -21,7 +21,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.common.text import some_of
 from mlops_infra.common.tls import CA_REMEDY, client_context, is_certificate_refused
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.recipe import Weights

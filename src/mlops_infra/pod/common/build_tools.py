@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.uv_program import Uv, UvError
 
 TOOLS = ("setuptools", "wheel", "packaging", "ninja", "psutil", "numpy")

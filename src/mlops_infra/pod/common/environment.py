@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from urllib.parse import parse_qs
 
 from mlops_infra.pod.common import build_tools
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.contract.recipe import Needs
 

@@ -10,6 +10,7 @@ from typing import NoReturn
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.run_error import DISK_REMEDY, IMAGE_REMEDY, MEMORY_REMEDY, RunError
 from mlops_infra.pod.contract.folders import folder_names
 from mlops_infra.pod.contract.jobs import (
     ID,
@@ -29,17 +30,6 @@ _PAUSE = "mlops/pause"
 """The annotation of a pod that asks the queue to give its GPUs to others for some minutes."""
 _FILLS_DISK = "mlops/fills-disk"
 _MOST_EVICTIONS = 3
-IMAGE_REMEDY = "Correct --image, or choose a --python whose image the platform can pull."
-DISK_REMEDY = "Write less to the pod's disk: keep fewer checkpoints, and put large files into S3."
-MEMORY_REMEDY = "Ask for more with --memory, or use smaller batches and fewer DataLoader workers."
-
-
-class RunError(Exception):
-    """The run cannot go on."""
-
-    def __init__(self, problem: str, remedy: str) -> None:
-        super().__init__(problem)
-        self.problem, self.remedy = problem, remedy
 
 
 class StoppedError(Exception):

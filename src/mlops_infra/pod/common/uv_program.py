@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from mlops_infra.pod.common.job import DISK_REMEDY, RunError
+from mlops_infra.pod.common.run_error import DISK_REMEDY, RunError
 from mlops_infra.pod.contract.downloads import end_of
 
 NO_TORCH = "torch<0"

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from mlops_infra.pod.common import providers
 from mlops_infra.pod.common.build_tools import way_to_nvcc
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, OFFERED_AS_OF, UNKNOWN_DAY
-from mlops_infra.pod.common.job import DISK_REMEDY
+from mlops_infra.pod.common.run_error import DISK_REMEDY
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, Gpu, gpus_in, torch_for, torch_remedy
 

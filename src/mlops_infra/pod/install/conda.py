@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 from mlops_infra.common.files import write_atomically
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.tls import REFUSED
-from mlops_infra.pod.common.job import DISK_REMEDY, RunError
+from mlops_infra.pod.common.run_error import DISK_REMEDY, RunError
 from mlops_infra.pod.common.web import RequestError, Server
 from mlops_infra.pod.contract.downloads import PUBLIC, micromamba_package
 from mlops_infra.pod.contract.recipe import Needs

@@ -6,7 +6,7 @@ import re
 import shlex
 from dataclasses import dataclass
 
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 
 _OLDEST_DRIVERS = {13: 580, 12: 525}
 """By the major version of CUDA (NVIDIA's "CUDA Compatibility")."""

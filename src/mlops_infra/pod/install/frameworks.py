@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.install.cuda import OTHER_GPU, Gpu, cuda_of, gpus_in, torch_remedy
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from mlops_infra.pod.common import environment
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, SENT_FILES, WORK
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.uv_program import Uv
 from mlops_infra.pod.contract.recipe import Needs, StoredClient

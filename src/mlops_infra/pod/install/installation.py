@@ -15,7 +15,7 @@ from pathlib import Path
 
 from mlops_infra.pod.common import environment
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, OFFERED_AS_OF, WORK
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.uv_program import Uv, UvError
 from mlops_infra.pod.common.wait_for_platform import Waiting

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.program import GAVE_UP
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.jobs import state_of
 
 _OF_THE_RUNTIME = "StartError"

@@ -16,7 +16,7 @@ from typing import Any
 from mlops_infra.common.image_name import ImageName
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.text import some_of
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.jobs import NO_IMAGE, is_final, pull_cause
 from mlops_infra.pod.contract.order import Gpus
 from mlops_infra.pod.contract.short_disk import SHORT_DISK, avoiding_short_disks

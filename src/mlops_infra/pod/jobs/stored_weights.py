@@ -15,7 +15,8 @@ from contextlib import suppress
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.job import Job, RunError
+from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Bucket
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError, unavailable

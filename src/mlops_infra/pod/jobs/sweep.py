@@ -8,8 +8,9 @@ from dataclasses import replace
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import path_of
 from mlops_infra.pod.common.informer import Informer
-from mlops_infra.pod.common.job import Job, RunError, StoppedError, refuse_missing_images
+from mlops_infra.pod.common.job import Job, StoppedError, refuse_missing_images
 from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError

@@ -18,7 +18,8 @@ from pathlib import Path
 from threading import Event
 
 from mlops_infra.common.sizes import size_text
-from mlops_infra.pod.common.job import RunError, StoppedError
+from mlops_infra.pod.common.job import StoppedError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.folders import is_folder

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path, PurePosixPath
 
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.folders import ASK_FOR_DOCTOR, CHECKED_AT, is_folder
 
 _MOUNTS = Path("/proc/self/mounts")

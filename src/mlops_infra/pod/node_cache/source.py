@@ -6,7 +6,7 @@ import hashlib
 import json
 from collections.abc import Iterator, Mapping
 
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Bucket, Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.folders import is_folder

@@ -15,7 +15,8 @@ import urllib3
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.tls import client_context
 from mlops_infra.pod.common.connections import Connections, StatusError
-from mlops_infra.pod.common.job import RunError, StoppedError
+from mlops_infra.pod.common.job import StoppedError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Bucket, Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.recipe import Weights

@@ -17,10 +17,11 @@ from threading import Lock, Thread
 from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.environment import CODE, SCRATCH
-from mlops_infra.pod.common.job import DISK_REMEDY, Job, RunError, StoppedError
+from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.notes import end_run, obstacle, remove_note
 from mlops_infra.pod.common.program import Program
+from mlops_infra.pod.common.run_error import DISK_REMEDY, RunError
 from mlops_infra.pod.common.tracking import Tracking, log_name
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from mlops_infra.common.durations import time_text
 from mlops_infra.common.text import some_of
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.notes import Origin
 from mlops_infra.pod.contract.recipe import Earlier

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, WORK
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.install import cloning

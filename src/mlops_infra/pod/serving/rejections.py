@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.serving.content import REMEMBERED, Content, withdrawn_from
 from mlops_infra.pod.serving.switching import annotating

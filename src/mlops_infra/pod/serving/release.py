@@ -11,8 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.job import Job, RunError, StoppedError
+from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting

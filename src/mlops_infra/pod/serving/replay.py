@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.job import Job, RunError
+from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError, unavailable

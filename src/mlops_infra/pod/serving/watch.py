@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.job import Job, RunError
+from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.endpoints import LONGEST_WAIT, is_rolled_out, why_unscheduled
 from mlops_infra.pod.contract.jobs import conditions
