@@ -34,7 +34,7 @@ class Code:
         self._parts: dict[str, list[Part]] = {}
         pieces: dict[str, list[Piece]] = {name: [] for name in tree.files}
         for parts in self._packs():
-            pack, start = self.files.remembered("digest", parts, digest_of), 0
+            pack, start = self.files.digest_of(parts), 0
             self._parts[pack] = parts
             for part in parts:
                 pieces[part.name].append(Piece(pack, start, part.size))

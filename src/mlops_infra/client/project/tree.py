@@ -11,6 +11,7 @@ import zlib
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path, PurePosixPath
 
 from mlops_infra.client.base.login import outer_run
@@ -24,7 +25,7 @@ from mlops_infra.pod.contract.secret_files import SECRET_NAME, SECRET_TEXTS, has
 
 LARGEST = 2 * 2**30
 _GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", ".pixi/", "mlruns/")
-_SECRET_TEXTS_ID = str(zlib.crc32(b"|".join(SECRET_TEXTS)))
+_PATTERNS_ID = str(zlib.crc32(b"|".join((*SECRET_TEXTS, SECRET_NAME.pattern.encode()))))
 """What is remembered about a file holds only for these patterns."""
 _SEARCHED = 32 * 2**20
 
@@ -78,12 +79,14 @@ def read_tree(
     # Results of earlier runs would be taken for the new run's checkpoints.
     skipped = [] if with_outputs else [f"{folder / 'outputs'}/"]
     skipped += (name.removesuffix("pyvenv.cfg") for name in names if name.endswith("/pyvenv.cfg"))
-    statuses = {name: status for name, status in names.items() if not name.startswith(tuple(skipped))}
+    starts = tuple(skipped)
+    statuses = {name: status for name, status in names.items() if not name.startswith(starts)}
     _refuse_too_large({name: status.st_size for name, status in statuses.items()})
     tree = Tree(root, str(folder), Files(root, statuses, memory), {})
+    why_left_out = partial(_why_left_out, tree, statuses)
     for name in statuses:
         tree.files.mend_script(name)
-        if why := _why_left_out(tree, name, statuses):
+        if why := tree.files.fact_about(name, _PATTERNS_ID, why_left_out):
             tree.left_out[name] = why
     for name in tree.left_out:
         tree.files.leave_out(name)
@@ -109,7 +112,7 @@ def _refuse_too_large(sizes: Mapping[str, int]) -> None:
     )
 
 
-def _why_left_out(tree: Tree, name: str, listed: Mapping[str, os.stat_result]) -> str:
+def _why_left_out(tree: Tree, listed: Mapping[str, os.stat_result], name: str) -> str:
     size = tree.files.size_of(name)
     if stat.S_ISDIR(listed[name].st_mode):
         return "this submodule is empty. To fetch it: git submodule update --init --recursive"
@@ -122,7 +125,7 @@ def _why_left_out(tree: Tree, name: str, listed: Mapping[str, os.stat_result]) -
     else:
         # The parts overlap by more than a secret's beginning.
         parts = (Part(name, start, min(_SEARCHED + 1024, size - start)) for start in range(0, size, _SEARCHED))
-        has_secret = any(tree.files.remembered(_SECRET_TEXTS_ID, [part], _has_secret) for part in parts)
+        has_secret = any(_has_secret(tree.files.read([part])) for part in parts)
     return "it may hold secrets" if has_secret or SECRET_NAME.search(name) else ""
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from mlops_infra.client.project.windows_files import SHELL_SUFFIXES, for_linux, may_need_mending
+from mlops_infra.pod.snapshots.packs import digest_of
 
 _KEPT_IN_MEMORY = 128 * 2**20
 """So many bytes are read only once, so a file that changes meanwhile is sent as it was."""
@@ -34,17 +35,28 @@ class Files(Mapping[str, bytes]):
     """The contents of files by their names. A link has that of its target. `memory` is a folder of this machine."""
 
     def __init__(self, root: Path, statuses: Mapping[str, os.stat_result], memory: Path | None) -> None:
-        self._root, self._statuses, self._listed = root, dict(statuses), time.time_ns()
+        self._root = root
+        self._statuses = dict(statuses)
         self._contents: dict[str, bytes] = {}
         self._mended: set[str] = set()
         self._room = _KEPT_IN_MEMORY
-        self._known: dict[str, Any] = {}
-        self._used: dict[str, Any] = {}
+        self._known: dict[str, dict[str, Any]] = {}
+        """The facts that are stored, by the stamp of a file, or by the digest of the stamps of several."""
+        self._used: dict[str, dict[str, Any]] = {}
+        self._stamps: dict[str, str] = {}
+        """Each changes with its file. There is none for a link, or for a file that is too young for that."""
+        self._has_learned = False
         self._memory = None
         if memory and sum(status.st_size for status in statuses.values()) > _WORTH_REMEMBERING:
             self._memory = memory / hashlib.sha256(os.fsencode(root)).hexdigest()[:20]
-            with suppress(OSError, ValueError, TypeError):
-                self._known = dict(json.loads(self._memory.read_bytes()))
+            with suppress(OSError, ValueError, TypeError, LookupError):
+                self._known = dict(json.loads(self._memory.read_bytes())["facts"])
+            settled = time.time_ns() - _RECENT
+            self._stamps = {
+                name: f"{name} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns} {status.st_ino}"
+                for name, status in statuses.items()
+                if status.st_ctime_ns <= settled and stat.S_ISREG(status.st_mode)
+            }
 
     def __getitem__(self, name: str) -> bytes:
         if stat.S_ISLNK(self._statuses[name].st_mode):
@@ -65,12 +77,15 @@ class Files(Mapping[str, bytes]):
 
     def mend_script(self, name: str) -> None:
         """Lets a script or a file of uv from Windows have the content that a run needs. The file stays as it is."""
-        if not (stat.S_ISREG(self._statuses[name].st_mode) and may_need_mending(name, self.size_of(name))):
-            return
-        whole = [Part(name, 0, self.size_of(name))]
-        if self.remembered("windows", whole, lambda content: for_linux(name, content) != content):
-            self._contents[name] = for_linux(name, self.read(whole))
+        if self.fact_about(name, "windows", self._needs_mending):
+            self._contents[name] = for_linux(name, self[name])
             self._mended.add(name)
+
+    def _needs_mending(self, name: str) -> bool:
+        if not (stat.S_ISREG(self._statuses[name].st_mode) and may_need_mending(name, self.size_of(name))):
+            return False
+        content = self[name]
+        return for_linux(name, content) != content
 
     def size_of(self, name: str) -> int:
         """Returns the size at the listing. Only so much is read of a log that grows meanwhile."""
@@ -89,43 +104,48 @@ class Files(Mapping[str, bytes]):
         """Whether it is executable, or should be: neither Windows nor a ZIP file keeps that mode."""
         if self._statuses[name].st_mode & 0o100 or name.endswith(SHELL_SUFFIXES):
             return True
-        start = [Part(name, 0, min(4, self.size_of(name)))]
-        return self.remembered("program", start, lambda content: content.startswith((b"#!", b"\x7fELF")))
+        return self.fact_about(name, "program", self._begins_like_a_program)
+
+    def _begins_like_a_program(self, name: str) -> bool:
+        return self._read(Part(name, 0, min(4, self.size_of(name)))).startswith((b"#!", b"\x7fELF"))
 
     def read(self, parts: Sequence[Part]) -> bytes:
         return b"".join(map(self._read, parts))
 
-    def remembered(self, what: str, parts: Sequence[Part], compute: Callable[[bytes], _Value]) -> _Value:
-        """Returns what `compute` makes of these bytes, without reading them if it has seen them before."""
-        key = self._key_of(what, parts) if self._memory else ""
-        if not key:
-            return compute(self.read(parts))
-        value: _Value = self._known[key] if key in self._known else compute(self.read(parts))
-        self._used[key] = value
+    def fact_about(self, name: str, what: str, compute: Callable[[str], _Value]) -> _Value:
+        """Returns what `compute` makes of a file's name, without calling it if the file is as it was then."""
+        return self._recall(self._stamps.get(name), what, compute, name)
+
+    def digest_of(self, parts: Sequence[Part]) -> str:
+        """Returns that of a pack with these bytes, without reading them if their files are as they were."""
+        key = None
+        if all(part.name in self._stamps for part in parts):
+            words = (f"{self._stamps[name]} {start} {size}" for name, start, size in parts)
+            key = digest_of("\0".join(words).encode(errors="surrogatepass"))
+        return self._recall(key, "digest", lambda wanted: digest_of(self.read(wanted)), parts)
+
+    def _recall(self, key: str | None, what: str, compute: Callable[[Any], _Value], argument: object) -> _Value:
+        if key is None:
+            return compute(argument)
+        facts = self._used.get(key)
+        if facts is None:
+            facts = self._used[key] = self._known.get(key, {})
+        if what not in facts:
+            facts[what] = compute(argument)
+            self._has_learned = True
+        value: _Value = facts[what]
         return value
 
     def save_memory(self) -> None:
-        if self._memory and self._used != self._known:
+        if self._memory and self._has_learned:
             # Without it the next run only takes longer.
             with suppress(OSError):
                 self._memory.parent.mkdir(exist_ok=True)
-                self._memory.write_text(json.dumps(self._used), "ascii")
+                self._memory.write_text(json.dumps({"facts": self._used}), "ascii")
 
     def forget(self) -> None:
         if self._memory:
             self._memory.unlink(missing_ok=True)
-
-    def _key_of(self, what: str, parts: Sequence[Part]) -> str:
-        """Returns a key that changes with the files of these parts, or nothing if one of them is too young for that."""
-        words = [what]
-        for name, start, size in parts:
-            status = self._statuses[name]
-            if status.st_ctime_ns > self._listed - _RECENT:
-                return ""
-            words.append(
-                f"{name}\0{start} {size} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns} {status.st_ino}"
-            )
-        return hashlib.sha256("\0".join(words).encode(errors="surrogatepass")).hexdigest()[:24]
 
     def _read(self, part: Part) -> bytes:
         if part.name not in self._contents:

@@ -90,8 +90,7 @@ def _record_file(id_: str, root: Path) -> Path:
 def version_of(files: Files, name: str) -> Version:
     if target := files.target_of(name):
         return Version(mark_of_link(name, target))
-    whole = [Part(name, 0, files.size_of(name))]
-    return Version(files.remembered("mark", whole, lambda content: mark_of(name, [content])), files.is_program(name))
+    return Version(files.fact_about(name, "mark", lambda _: mark_of(name, [files[name]])), files.is_program(name))
 
 
 @dataclass
