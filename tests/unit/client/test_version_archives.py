@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from mlops_infra.pod.common import tar_files
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.install import stored_environment
 from mlops_infra.pod.serving import archives
@@ -57,7 +58,7 @@ def test_the_node_of_the_release_does_not_wait_for_the_packages_to_be_stored(wor
 
 
 def test_packages_of_many_pieces_arrive_whole(work, store, monkeypatch):
-    monkeypatch.setattr(stored_environment, "_PIECE", 1000)
+    monkeypatch.setattr(tar_files, "_PIECE", 1000)
     content = os.urandom(100_000)
     (work / LIBRARY / "a.py").write_bytes(content)
     start_replica(work, store, released(store))

@@ -2,26 +2,20 @@
 
 from __future__ import annotations
 
-import gzip
 import hashlib
 import os
 import platform
 import shutil
 import subprocess
 import sys
-from collections import deque
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO
 
 from mlops_infra.pod.common.environment import CONTROL, ENVIRONMENT, without_login
+from mlops_infra.pod.common.tar_files import pack_files
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.node_cache import cache
-
-_PIECE = 2**21
-_MOST_THREADS = 8
 
 
 @dataclass(frozen=True)
@@ -55,36 +49,10 @@ def prepare(folder: str, key: str, say: Callable[[str], None]) -> Base:
     once do not overwrite each other.
     """
     archive = CONTROL / "environment.tar.gz"
-    path = f"{folder}/env-{key}-{_pack(archive)}.tar.gz"
+    digest = pack_files(archive, ENVIRONMENT.parent, [ENVIRONMENT.name])
+    path = f"{folder}/env-{key}-{digest}.tar.gz"
     cached(path, lambda entry: shutil.copytree(ENVIRONMENT, entry / ENVIRONMENT.name, symlinks=True), say)
     return Base(path, stamps(), archive)
-
-
-def _pack(archive: Path) -> str:
-    """Writes the archive of the pod's environment, and returns its digest."""
-    digest = hashlib.sha256()
-    command = ["tar", "-cf", "-", "-C", str(ENVIRONMENT.parent), ENVIRONMENT.name]
-    with archive.open("wb") as file, subprocess.Popen(command, stdout=subprocess.PIPE) as tar:
-        assert tar.stdout
-        for piece in _compress(tar.stdout):
-            digest.update(piece)
-            file.write(piece)
-    if tar.returncode:
-        raise subprocess.CalledProcessError(tar.returncode, command)
-    return digest.hexdigest()
-
-
-def _compress(stream: IO[bytes]) -> Iterator[bytes]:
-    """Yields the pieces of a gzip file. Each is compressed by itself, so that several CPUs can share the work."""
-    threads = min(os.cpu_count() or 1, _MOST_THREADS)
-    pending: deque[Future[bytes]] = deque()
-    with ThreadPoolExecutor(threads) as pool:
-        while piece := stream.read(_PIECE):
-            pending.append(pool.submit(gzip.compress, piece, compresslevel=1))
-            if len(pending) > 2 * threads:
-                yield pending.popleft().result()
-        for compressed in pending:
-            yield compressed.result()
 
 
 def cached(path: str, fill: Callable[[Path], object], say: Callable[[str], None]) -> Path:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, WORK
 from mlops_infra.pod.common.run_error import RunError
+from mlops_infra.pod.common.tar_files import pack_files, unpack_files
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.install import cloning
@@ -37,22 +38,21 @@ _LARGE_PACKAGES = frozenset(
 
 
 def pack(base: Base | None, *, is_model: bool) -> Path:
+    names = []
+    if base:
+        present = stamps()
+        added = sorted(path for path in present if present[path] != base.stamps.get(path))
+        removed = sorted(path for path in base.stamps if base.stamps[path] != present.get(path))
+        # A server of the user's may upgrade or patch its packages when it starts, so it gets copies of them.
+        linked = sorted(_LARGE_PACKAGES) if is_model and not (added or removed) else []
+        _MANIFEST.write_text(json.dumps({"environment": base.path, "removed": removed, "linked": linked}), "utf-8")
+        names += (_MANIFEST.name, *(f"{ENVIRONMENT.name}/{path}" for path in added))
+    elif ENVIRONMENT.exists():
+        names.append(ENVIRONMENT.name)
+    if CODE.exists():
+        names.append(CODE.name)
     archive = CONTROL / "version.tar.gz"
-    with tarfile.open(archive, "w:gz", compresslevel=1) as files:
-        if base:
-            present = stamps()
-            added = sorted(path for path in present if present[path] != base.stamps.get(path))
-            removed = sorted(path for path in base.stamps if base.stamps[path] != present.get(path))
-            # A server of the user's may upgrade or patch its packages when it starts, so it gets copies of them.
-            linked = sorted(_LARGE_PACKAGES) if is_model and not (added or removed) else []
-            _MANIFEST.write_text(json.dumps({"environment": base.path, "removed": removed, "linked": linked}), "utf-8")
-            files.add(_MANIFEST, _MANIFEST.name)
-            for path in added:
-                files.add(ENVIRONMENT / path, f"{ENVIRONMENT.name}/{path}")
-        elif ENVIRONMENT.exists():
-            files.add(ENVIRONMENT, ENVIRONMENT.name)
-        if CODE.exists():
-            files.add(CODE, CODE.name)
+    pack_files(archive, WORK, names)
     return archive
 
 
@@ -74,7 +74,7 @@ def unpack(tracking: Tracking, path: str, digest: str) -> None:
             for name in manifest["removed"]:
                 (ENVIRONMENT / name).unlink(missing_ok=True)
             held.append(_share_compiled_files(manifest["environment"]))
-        files.extractall(WORK, filter="tar")  # An environment has an absolute link to its Python.
+    unpack_files(archive, WORK)
     _HELD.write_text("\n".join(entry.name for entry in held), "utf-8")
     for entry in held:
         # No process holds it between this container's end and the helper's start.
@@ -100,8 +100,7 @@ def _cached_environment(tracking: Tracking, path: str) -> Path:
         say("fetching its packages, which this node does not have yet")
         archive = WORK / "environment.tar.gz"
         _download(tracking, path, digest_in(path), archive)
-        with tarfile.open(archive) as files:
-            files.extractall(folder, filter="tar")
+        unpack_files(archive, folder)
         archive.unlink()
 
     return cached(path, install, say)
