@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from shlex import join
+from shlex import quote
 
 from mlops_infra.addons.ml.shared import NAMESPACE
 from mlops_infra.core import Resource
 from mlops_infra.phases.record import DIRECTORY
 from mlops_infra.phases.units import running_timer
-from mlops_infra.pod.contract.store_needs import QUERIES, Query
+from mlops_infra.pod.contract.store_needs import QUERIES
 from mlops_infra.resources import File, kubectl_prelude
 
-__all__ = ["OUTCOME", "SCRIPT", "kubectl_arguments", "script_with_needs", "timer_resources"]
+__all__ = ["OUTCOME", "SCRIPT", "script_with_needs", "timer_resources"]
 
 _UNIT = "mlops-infra-collect-packs"
 SCRIPT = f"/usr/local/lib/mlops-infra/{_UNIT}"
@@ -45,14 +45,11 @@ WantedBy=timers.target
 """
 
 
-def kubectl_arguments(query: Query) -> tuple[str, ...]:
-    return query.kind, "--all-namespaces", f"--selector={query.labels}", f"--field-selector={query.fields}"
-
-
 def script_with_needs(command: str) -> str:
     """Returns a script for a master that gives a command of MLflow's admin.py the answers to all QUERIES."""
+    # Without --raw, kubectl needs seconds to print some hundred Jobs.
     reads = " && echo , &&\n  ".join(
-        f"kubectl get {join(kubectl_arguments(query))} -o json --request-timeout=60s </dev/null" for query in QUERIES
+        f"kubectl get --raw {quote(query.path)} --request-timeout=60s </dev/null" for query in QUERIES
     )
     run = f"kubectl -n {NAMESPACE} exec -q -i deployment/mlflow -- python /etc/mlflow/admin.py {command}"
     return f"lists=$({reads}) &&\n  printf '[%s]' \"$lists\" | {run}\n"

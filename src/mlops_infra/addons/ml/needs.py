@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from mlops_infra.addons.ml.collect_timer import kubectl_arguments
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.pod.contract.store_needs import Need, UnreadableNeedsError, read_needs
+from mlops_infra.pod.contract.store_needs import Need, Query, UnreadableNeedsError, read_needs
 
 __all__ = ["all_needs", "remedy_for", "unmet_needs"]
 
@@ -15,7 +14,7 @@ __all__ = ["all_needs", "remedy_for", "unmet_needs"]
 def all_needs(admin: StoreAdmin) -> list[Need]:
     """Raises InfraError."""
     try:
-        return read_needs(lambda query: admin.items(*kubectl_arguments(query)))
+        return read_needs(lambda query: admin.items(*_kubectl_arguments(query)))
     except UnreadableNeedsError as error:
         raise admin.error(str(error)) from None
 
@@ -31,3 +30,7 @@ def remedy_for(need: Need) -> str:
     if need.kind == "schedule":
         return f"set it up again from its project: mlops run --every CRON --name {need.name} -- COMMAND"
     return f"start it again from its project, after: mlops stop {need.name}"
+
+
+def _kubectl_arguments(query: Query) -> tuple[str, ...]:
+    return query.kind, "--all-namespaces", f"--selector={query.labels}", f"--field-selector={query.fields}"

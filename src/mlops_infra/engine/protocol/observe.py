@@ -108,8 +108,18 @@ def _script(probes: tuple[Probe[Any], ...], api: ApiEndpoint | None) -> str:
     body.extend(_texts(probes))
     end = 'held="${held}END $N $n$nl"; flush'
     if api is not None and (requests := list(_api(probes, api))):
-        # A pipe, so that the API server works while the host is observed.
-        body = ["{", *requests, "} 3>&1 | base64 -w 0 | {", "{", *body, "} </dev/null", *_blob("cat"), end, "}"]
+        # A pipe, so that the API server works while the host is observed. `tail` holds the one line until it is read.
+        body = [
+            "{",
+            *requests,
+            "} 3>&1 | base64 -w 0 | tail -n 1 | {",
+            "{",
+            *body,
+            "} </dev/null",
+            *_blob("cat"),
+            end,
+            "}",
+        ]
     else:
         body.append(end)
     functions = [SECTIONS[name] for name in SECTIONS if name in wanted]

@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
+from urllib.parse import urlencode
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS, SERVES
@@ -29,6 +30,12 @@ class Query(NamedTuple):
     kind: str
     labels: str = ""
     fields: str = ""
+
+    @property
+    def path(self) -> str:
+        """Where the API has those of all namespaces."""
+        group = {"jobs": "apis/batch", "cronjobs": "apis/batch", "deployments": "apis/apps"}.get(self.kind, "api")
+        return f"/{group}/v1/{self.kind}?{urlencode({'labelSelector': self.labels, 'fieldSelector': self.fields})}"
 
 
 QUERIES = (
