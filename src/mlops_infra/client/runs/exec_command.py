@@ -47,6 +47,7 @@ def execute(
         # Not the memory of `mlops run`: each use keeps only what it has needed.
         tree = read_tree(folder, memory=home() / "exec")
         if not (connection and receiver and receiver.is_ready()):
+            tree.files.save_memory()
             connection = _connect(session, name, say)
             receiver = stack.enter_context(closing(Receiver(connection.ssh("-T"), connection.id)))
             if not receiver.is_ready():
