@@ -1,12 +1,13 @@
 """Starts a program in a pod from the archive of our programs. Each of its modules is unpacked once on a node.
 
-The node keeps a module as Python's compiled file, so Python itself handles concurrent pods, a full disk and a pruned
-cache. Python's own importer for zip archives would compile every module at every start.
+The node keeps a module as Python's compiled file, so Python itself handles concurrent pods and a pruned cache.
+Python's own importer for zip archives would compile every module at every start.
 """
 
 from __future__ import annotations
 
 import io
+import os
 import runpy
 import sys
 from importlib.machinery import ModuleSpec, SourceFileLoader
@@ -16,6 +17,7 @@ from zipfile import ZipFile
 
 LIBRARIES = "third-party"
 """The archive's folder with the libraries. No import can name it, so they are hidden unless it is on Python's path."""
+_ROOM_TO_COMPILE = 2**28
 
 
 class _Archive:
@@ -63,6 +65,10 @@ class _Loader(SourceFileLoader):
 
 def run(module: str) -> None:
     """Runs a module as the main program. The archive has to be first on Python's path."""
+    if sys.pycache_prefix:
+        disk = os.statvfs(Path(sys.pycache_prefix).parent)
+        # On a full disk Python 3.10 and 3.11 keep half a compiled file, and fail at each later import (gh-126606).
+        sys.dont_write_bytecode |= disk.f_bavail * disk.f_frsize < _ROOM_TO_COMPILE
     archive = _Archive(sys.path[0])
     sys.path.insert(1, f"{archive.path}/{LIBRARIES}")
     sys.path_hooks.insert(0, archive.finder_for)

@@ -155,6 +155,16 @@ def test_a_node_compiles_a_module_once_and_again_when_it_is_changed_or_damaged(t
     run(2)
 
 
+def test_nothing_is_compiled_onto_a_nearly_full_disk(tmp_path):
+    programs = with_probe("import other")
+    programs.sources["other.py"] = ""
+    mounted(programs, tmp_path)
+    *words, start = shipping.command("probe", compiled_in=str(tmp_path / "compiled"))
+    full = "import os; os.statvfs = lambda _: os.statvfs_result([4096, 4096, 10**6, 10, 10, 0, 0, 0, 0, 255]); "
+    run_in_pod([*words, full + start], tmp_path)
+    assert not list(tmp_path.rglob("other.*.pyc"))
+
+
 def test_a_program_starts_although_nothing_can_be_kept(tmp_path):
     mounted(with_probe("print('started')"), tmp_path)
     (tmp_path / "file").touch()

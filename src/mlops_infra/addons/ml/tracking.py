@@ -9,7 +9,6 @@ from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.pod import shipping
-from mlops_infra.pod.contract.names import SERVER_COMPILED
 
 __all__ = ["FREEING_KEY", "MLFLOW", "tracking_objects"]
 
@@ -29,13 +28,15 @@ auth_cache_ttl_seconds = 5
 """Without its cache every request would look its user up in the database."""
 _PACKAGE = "mlops_infra.addons.ml.programs.server"
 _SERVER = f"{_PACKAGE}.serve"
+_COMPILED = "/compiled"
+"""Where the programs beside the server keep compiled files. It is in memory, so that a full disk cuts none short."""
 
 
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
     programs = shipping.Programs(_SERVER, image_has_libraries=True)
     # Scripts on the masters run /etc/mlflow/admin.py.
-    admin = shipping.script(f"{_PACKAGE}.admin", compiled_in=SERVER_COMPILED)
+    admin = shipping.script(f"{_PACKAGE}.admin", compiled_in=_COMPILED)
     files = {"auth.ini": _LOGINS, "admin.py": admin, **programs.files}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
@@ -51,7 +52,7 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
         secrets["FREEING_KEY_ID"], secrets["FREEING_KEY_SECRET"] = stores.key(FREEING_KEY)
     objects = manifests(
         "ml/mlflow", cluster, files=files, secrets=secrets, has_limits=has_limits, **values,
-        command=shipping.command(_SERVER), archive=programs.binary_data(),
+        command=shipping.command(_SERVER), archive=programs.binary_data(), compiled=_COMPILED,
         programs=shipping.volume(name), programs_folder=shipping.FOLDER, python_path=shipping.ARCHIVE,
     )  # fmt: skip
     return stores.served(name, objects, "database", "s3-mlflow", settings=(files, secrets))

@@ -24,8 +24,6 @@ INSIDE = "MLOPS_INSIDE"
 """The variable with the `Inside` of a run in which `mlops` works."""
 ORDER, ORDER_FILE = "mlops/run", "/etc/mlops/run/run.json"
 """The annotation of a pod that has its `Order`, and the file in which the agent finds that."""
-SERVER_COMPILED = "/tmp/compiled"  # noqa: S108 - a volume of the pod
-"""Where the programs beside MLflow's server keep compiled files. Compiling took half of each one's time."""
 LOGIN_FOLDER = "/etc/mlops/login"
 """The agent's copy of the run's Secret. Unlike its variables, it changes when `mlops login` brings a new grant."""
 KILLS_VOLUME, KILLS_FOLDER = "mlops-memory-kills", "/etc/mlops/memory-kills"

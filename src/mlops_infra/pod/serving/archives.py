@@ -38,7 +38,7 @@ _LARGE_PACKAGES = frozenset(
 
 
 def pack(base: Base | None, *, is_model: bool) -> Path:
-    names = []
+    names: list[str] = []
     if base:
         present = stamps()
         added = sorted(path for path in present if present[path] != base.stamps.get(path))

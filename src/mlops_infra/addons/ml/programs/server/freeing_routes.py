@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import re
 import subprocess
 import sys
@@ -20,7 +21,6 @@ from mlops_infra.addons.ml.programs.server.shared_packs import RUN, delete_excep
 from mlops_infra.addons.ml.programs.server.workspaces import HEADER, refusal
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.removal import REMOVE_ROUTE
-from mlops_infra.pod.contract.names import SERVER_COMPILED
 from mlops_infra.pod.snapshots.snapshot import FormatError
 
 _AT_ONCE = 2
@@ -67,7 +67,7 @@ async def _answer(request: Request, programs: asyncio.Semaphore) -> ASGIApp:
         order = json.dumps(_order_of(await request.json(), workspace)).encode()
     except (ValueError, LookupError, TypeError) as error:
         return JSONResponse({"error_code": "BAD_REQUEST", "message": f"The request is not valid: {error}"}, 400)
-    command = [sys.executable, "-X", f"pycache_prefix={SERVER_COMPILED}", "-m", freeing.__name__]
+    command = [sys.executable, "-X", f"pycache_prefix={os.environ.get('COMPILED_IN', '')}", "-m", freeing.__name__]
     async with programs:
         said = await asyncio.to_thread(subprocess.check_output, command, input=order)
     return Response(said, media_type="application/json")
