@@ -101,6 +101,16 @@ def test_a_login_lasts_while_its_person_is_an_operator_of_its_team(cluster, othe
     assert (RUN in cluster.users_with(job())) == lasts
 
 
+def test_a_new_run_gets_its_login_while_those_of_many_stopped_runs_are_deleted(cluster):
+    assert len(cluster.users_with(*(job(f"{HERS}{number}") for number in range(20)))) == 20
+    cluster.users_with()
+    assert RUN in cluster.users_with(job()) and len(cluster.users) > 1
+    for _ in range(20):
+        if cluster.keeper.follow([run_logins.request_of(job())]):
+            break
+    assert cluster.users == {RUN} and len(cluster.noted) == 1
+
+
 def test_an_update_waits_until_the_service_leads_to_mlflow(cluster, monkeypatch):
     refused = RequestError(logins.MLFLOW, 0, "Connection refused")
     starting = RequestError(logins.MLFLOW, 503, "Service Unavailable")

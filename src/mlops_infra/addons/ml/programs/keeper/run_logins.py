@@ -26,6 +26,8 @@ JOBS = "/apis/batch/v1/jobs"
 PODS = "/api/v1/pods"
 GRACE = 300
 """The most seconds for which pods keep a login after the end of their Jobs. They have 240 to save their files."""
+_DELETED_AT_ONCE = 3
+"""When hundreds of runs are stopped, a new one must not wait for the deletion of all their logins."""
 _NOTES_READ_EVERY = 60
 """Seconds. Only a second keeper, during an update, and a restore change the Secrets of the logins meanwhile."""
 
@@ -62,8 +64,8 @@ def watch(api: Api, settings: Json, memory: Json) -> None:
         memory["logins"] = RunLogins(api, settings)
         memory["jobs"] = Informer(api, JOBS, request_of, labelSelector=TICKET)
         memory["jobs"].start()
-    waits_for_pods = memory["logins"].follow(memory["jobs"].current())
-    memory["jobs"].wait(3 if waits_for_pods else 20)
+    pause = memory["logins"].follow(memory["jobs"].current())
+    memory["jobs"].wait(pause)
 
 
 class RunLogins:
@@ -78,8 +80,8 @@ class RunLogins:
         self._given: set[str] = set()
         """The ids of those that the services were given."""
 
-    def follow(self, requests: list[Request]) -> bool:
-        """Creates and deletes logins for these unfinished Jobs. Returns whether a login waits for its last pods."""
+    def follow(self, requests: list[Request]) -> int:
+        """Creates and deletes logins for these unfinished Jobs. Returns the seconds until it is due again."""
         with logins.locked():
             if time.monotonic() >= self._next_read:
                 self._noted = {login.id: login for login in logins.read_run_logins(self._api)}
@@ -90,7 +92,13 @@ class RunLogins:
                 # A write may have been made although it has failed.
                 self._next_read = 0
                 raise
-        return any(login.expires != NEVER for login in self._noted.values())
+        if self._ended():
+            return 0
+        waits_for_pods = any(login.expires != NEVER for login in self._noted.values())
+        return 3 if waits_for_pods else 20
+
+    def _ended(self) -> list[RunLogin]:
+        return [login for login in self._noted.values() if not login.is_valid]
 
     def _update(self, grants: list[Grant], requests: list[Request]) -> None:
         created = self._note_new(grants, requests)
@@ -98,7 +106,7 @@ class RunLogins:
         try:
             self._give(grants, created)
         finally:
-            for login in [login for login in self._noted.values() if not login.is_valid]:
+            for login in self._ended()[:_DELETED_AT_ONCE]:
                 _delete(self._api, self._settings, login)
                 del self._noted[login.id]
                 self._given.discard(login.id)
@@ -123,7 +131,7 @@ class RunLogins:
         by_ticket = defaultdict(list)
         for request in requests:
             by_ticket[request.ticket].append(request)
-        for login in list(self._noted.values()):
+        for login in [login for login in self._noted.values() if login.is_valid]:
             is_used = any(request.uses(login) for request in by_ticket[login.ticket])
             if login.expires != NEVER or not (is_used or _has_unfinished_job(self._api, login)):
                 self._noted[login.id] = _note_end(self._api, login)
