@@ -2,12 +2,11 @@
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from mlops_infra.client.project.experiment import own_experiment
-from mlops_infra.client.project.tree import Tree
+from mlops_infra.client.project.tree import read_tree
 from mlops_infra.pod.install.mlflow_runs import allow_own_runs
 
 LIBRARY = "lib/python3.13/site-packages"
@@ -53,5 +52,7 @@ def test_only_a_refusal_of_our_variables_is_repeated_without_them(write, calls, 
         ({"train.py": b"from transformers.integrations import MLflowCallback", "search.py": CALLBACK}, ""),
     ],
 )
-def test_the_first_trial_of_optuna_does_not_take_the_run(files, experiment):
-    assert own_experiment(Tree(Path(), ".", files, {}), ["python", "train.py"]) == experiment
+def test_the_first_trial_of_optuna_does_not_take_the_run(tmp_path, files, experiment):
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    assert own_experiment(read_tree(tmp_path), ["python", "train.py"]) == experiment

@@ -3,14 +3,14 @@
 import os
 import re
 import zipfile
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from mlops_infra.client.project import tree_files
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
-from mlops_infra.client.project.tree import Tree
+from mlops_infra.client.project.tree import Tree, read_tree
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
@@ -370,8 +370,21 @@ def test_the_environment_is_where_a_script_looks_for_it(read, script, links):
 
 
 @pytest.mark.parametrize(("code", "name"), [(b"", ""), (b"set_experiment('a')", "a"), (b"set_experiment(a)", None)])
-def test_the_experiment_of_the_code(code, name):
-    assert own_experiment(Tree(Path(), ".", {"lib.py": code}, {}), ["train.py"]) == name
+def test_the_experiment_of_the_code(tmp_path, code, name):
+    (tmp_path / "lib.py").write_bytes(code)
+    assert own_experiment(read_tree(tmp_path), ["train.py"]) == name
+
+
+def test_the_modules_of_a_large_project_are_searched_again_only_when_they_change(tmp_path, monkeypatch):
+    monkeypatch.setattr(tree_files, "_RECENT", -(10**9))
+    (project := tmp_path / "project").mkdir()
+    (project / "large.py").write_text("#" * 2**21)
+    for name in ("a", "bc"):
+        (project / "lib.py").write_text(f"set_experiment('{name}')")
+        tree = read_tree(project, memory=tmp_path / "memory")
+        assert own_experiment(tree, ["train.py"]) == name
+        tree.files.save_memory()
+    assert list(tree.files._contents) == ["lib.py"]
 
 
 @pytest.fixture(scope="module")
