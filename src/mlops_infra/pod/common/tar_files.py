@@ -49,6 +49,7 @@ def _compress(stream: IO[bytes]) -> Iterator[bytes]:
 
 def unpack_files(archive: Path, top: Path) -> None:
     """Raises OSError with the first line that tar has said, as on a full disk."""
+    top.mkdir(parents=True, exist_ok=True)
     command = ["tar", "-xzf", str(archive), "-C", str(top), "--no-same-owner"]
     done = subprocess.run(command, capture_output=True, check=False)
     if done.returncode:
