@@ -35,6 +35,7 @@ class Files(Mapping[str, bytes]):
     """The contents of files by their names. A link has that of its target. `memory` is a folder of this machine."""
 
     def __init__(self, root: Path, statuses: Mapping[str, os.stat_result], memory: Path | None) -> None:
+        settled = time.time_ns() - _RECENT  # First, because reading the memory takes time.
         self._root = root
         self._statuses = dict(statuses)
         self._contents: dict[str, bytes] = {}
@@ -51,7 +52,6 @@ class Files(Mapping[str, bytes]):
             self._memory = memory / hashlib.sha256(os.fsencode(root)).hexdigest()[:20]
             with suppress(OSError, ValueError, TypeError, LookupError):
                 self._known = dict(json.loads(self._memory.read_bytes())["facts"])
-            settled = time.time_ns() - _RECENT
             self._stamps = {
                 name: f"{name} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns} {status.st_ino}"
                 for name, status in statuses.items()
