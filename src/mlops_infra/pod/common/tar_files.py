@@ -1,4 +1,4 @@
-"""Packs and unpacks .tar.gz files with the image's tar. Python's tarfile takes ten times as long for each file."""
+"""Packs and unpacks .tar.gz files with the image's tar. Python's tarfile is slow with many files."""
 
 from __future__ import annotations
 
