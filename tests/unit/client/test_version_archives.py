@@ -57,6 +57,17 @@ def test_the_node_of_the_release_does_not_wait_for_the_packages_to_be_stored(wor
     assert (work / LIBRARY / "torch/__init__.py").read_text() == "stored"
 
 
+def test_the_release_keeps_no_second_copy_of_large_libraries(work, store):
+    content = b"\x7fELF" + bytes(2**20)
+    library = work / LIBRARY / "torch/libtorch.so"
+    library.write_bytes(content)
+    digest = released(store, is_on_another_node=False)
+    assert library.is_symlink()
+    shutil.rmtree(archives.cache.CACHE)
+    start_replica(work, store, digest)
+    assert library.read_bytes() == content
+
+
 def test_packages_of_many_pieces_arrive_whole(work, store, monkeypatch):
     monkeypatch.setattr(tar_files, "_PIECE", 1000)
     content = os.urandom(100_000)

@@ -15,6 +15,7 @@ from pathlib import Path
 from mlops_infra.pod.common.environment import CONTROL, ENVIRONMENT, without_login
 from mlops_infra.pod.common.tar_files import pack_files
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.install import cloning
 from mlops_infra.pod.node_cache import cache
 
 
@@ -43,7 +44,7 @@ def find(tracking: Tracking, folder: str, key: str) -> str:
 
 
 def prepare(folder: str, key: str, say: Callable[[str], None]) -> Base:
-    """Packs the pod's environment, and copies it into the node's cache, where a replica can start from it at once.
+    """Packs the pod's environment, and moves it into the node's cache, where a replica can start from it at once.
 
     Both come from the pod's own files, which no run can change. The path has the archive's digest, so two releases at
     once do not overwrite each other.
@@ -51,7 +52,10 @@ def prepare(folder: str, key: str, say: Callable[[str], None]) -> Base:
     archive = CONTROL / "environment.tar.gz"
     digest = pack_files(archive, ENVIRONMENT.parent, [ENVIRONMENT.name])
     path = f"{folder}/env-{key}-{digest}.tar.gz"
-    cached(path, lambda entry: shutil.copytree(ENVIRONMENT, entry / ENVIRONMENT.name, symlinks=True), say)
+    original = cached(path, lambda entry: shutil.copytree(ENVIRONMENT, entry / ENVIRONMENT.name, symlinks=True), say)
+    # With PyTorch a second copy takes gigabytes, which the store may need on the same disk.
+    shutil.rmtree(ENVIRONMENT)
+    cloning.clone(original / ENVIRONMENT.name, ENVIRONMENT)
     return Base(path, stamps(), archive)
 
 
