@@ -66,10 +66,13 @@ def time_schedules(client: Client, names: dict[str, str]) -> None:
 
 def time_endpoints(client: Client, names: dict[str, str]) -> None:
     name = names["endpoint"]
-    server = EndpointOptions(name=name, canary="1s", port=8000, replicas=1, max_replicas=1)
+    server = EndpointOptions(name=name, hold=True, port=8000, replicas=1, max_replicas=1)
     options = Options(cpus=0.05, env={"BY": names["new"]})
     if release := timed(client.serve, ["python", "-m", "http.server"], server, options):
         client.wait(release, timeout=PATIENCE)
+        timed(client.promote, name)
+        client.wait(release, timeout=PATIENCE)
+        timed(client.end_probation, name)
         timed(client.rollback, name)
     for method in (client.endpoint, client.key, client.callers):
         timed(method, name)

@@ -34,7 +34,7 @@ class Case:
 
 
 URL = "http://127.0.0.1"
-SERVER = "--canary=1s --port=8000 --replicas=1 --max-replicas=1 --cpus=0.05 -- python -m http.server"
+SERVER = "--port=8000 --replicas=1 --max-replicas=1 --cpus=0.05 -- python -m http.server"
 CLIENT = (
     Case("--help", LOCAL),
     Case("docs run", LOCAL),
@@ -61,7 +61,8 @@ CLIENT = (
     Case("schedule {new}-daily"),
     Case("renew {new}-daily --yes"),
     Case("stop {new}-daily --yes"),
-    Case(f"serve --name={{endpoint}} --env=BY={{new}} {SERVER}", CHANGE),
+    Case(f"serve --name={{endpoint}} --env=BY={{new}} --hold {SERVER}", CHANGE),
+    Case("promote {endpoint}", CHANGE),
     Case("key {endpoint}"),
     Case("logs {endpoint}"),
     Case("rollback {endpoint}", CHANGE),
@@ -145,7 +146,7 @@ NOT_TIMED = {
 METHODS = {
     **dict.fromkeys(("run", "sweep", "schedule", "serve", "get", "logs", "files", "pull", "storage", "trials"), READ),
     **dict.fromkeys(("get_schedule", "pause_schedule", "resume_schedule", "start_schedule", "remove_schedule"), READ),
-    **dict.fromkeys(("remove_files", "endpoint", "key", "callers", "remove"), READ),
+    **dict.fromkeys(("remove_files", "endpoint", "promote", "end_probation", "key", "callers", "remove"), READ),
     **dict.fromkeys(("wait", "stop", "add_key", "replace_key", "withdraw_key"), START),
     "rollback": CHANGE,
 }

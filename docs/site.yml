@@ -29,6 +29,7 @@ nav:
           - how-to/own-image.md
       - Serve:
           - how-to/serve.md
+          - how-to/watch-an-endpoint.md
           - how-to/language-models.md
       - Tutorial:
           - tutorials/train-and-serve.md

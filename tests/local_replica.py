@@ -132,7 +132,9 @@ class LocalGateway:
 
 
 @contextmanager
-def local_gateway(program_port, program="http", *, key="key", health="", prefix=(), **settings):
+def local_gateway(
+    program_port, program="http", *, key="key", health="", prefix=(), helper_log=subprocess.DEVNULL, **settings
+):
     """Yields a gateway for the program on that port. Without a key it is public."""
     with ExitStack() as stack:
         # The path of a socket has to be short.
@@ -147,12 +149,13 @@ def local_gateway(program_port, program="http", *, key="key", health="", prefix=
             sockets=str(folder),
             keys=keys,
             permit=f"{folder}/permit",
+            watcher_permit=f"{folder}/watcher",
             **settings,
         )
         for name, text in gateway.files(told, program, f"127.0.0.1:{port}").items():
             (folder / name).write_text(text)
         helper = [*prefix, sys.executable, "-c", _HELPER, told.to_json(), json.dumps(helper_port)]
-        stack.enter_context(process(helper, helper_port, stderr=subprocess.DEVNULL))
+        stack.enter_context(process(helper, helper_port, stderr=helper_log))
         proxy = stack.enter_context(process([*prefix, *haproxy(), "-db", "-f", folder / gateway.CONFIG_FILE], port))
         assert proxy.poll() is None
         made = LocalGateway(port, helper_port, folder, proxy)

@@ -53,7 +53,7 @@ def test_callers_only_ever_get_the_good_model(lab, logged_in):
         by_day = ada.call("shop", "/invocations", WITH_A_ZERO)
         said = " ".join(ada.shell(CHAIN, timeout=600).split())
         assert "answers differ" in said and "fails on 1 of 2" in said and "again, which was rejected" in said, said
-        assert "gets a tenth of the requests" not in said and "12.4" not in said, said
+        assert "% of the requests" not in said and "12.4" not in said, said
         assert [endpoint["version"] for endpoint in ada.json("ps")["endpoints"] if endpoint["name"] == "shop"] == [good]
         assert ada.call("shop", "/invocations", WITH_A_ZERO) == by_day == (200, '{"predictions": [1]}')
     finally:

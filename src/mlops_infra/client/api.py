@@ -32,8 +32,9 @@ from mlops_infra.client.runs.submit import Submission, trials_of
 from mlops_infra.client.runs.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
 from mlops_infra.client.runs.timetable import summer_time_warning, timetable_of
 from mlops_infra.client.runs.waiting_files import notes_by_run
-from mlops_infra.client.serving import endpoints
+from mlops_infra.client.serving import endpoints, promotion
 from mlops_infra.client.serving.endpoint_keys import Caller, Keys
+from mlops_infra.client.serving.endpoint_state import Candidate, Probation, Traffic
 from mlops_infra.client.serving.endpoints import Endpoint
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
@@ -45,18 +46,21 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Caller",
+    "Candidate",
     "Client",
     "Endpoint",
     "EndpointOptions",
     "InfraError",
     "Listing",
     "Options",
+    "Probation",
     "Pulled",
     "Removed",
     "Run",
     "RunSize",
     "Schedule",
     "Storage",
+    "Traffic",
     "Trial",
 ]
 
@@ -178,7 +182,7 @@ class Client:
         """Waits until a run has ended and its files are saved, and returns it, also if it has failed.
 
         `show` gets its log as it grows. After `timeout` seconds TimeoutError is raised, and the run goes on.
-        If its last files wait for room in the store, InfraError is raised.
+        If its last files wait for room in the store, InfraError is raised. A release is also returned when it is held.
         """
         check_type("timeout", timeout, int | float | None, "a number of seconds")
         if show is not None and not callable(show):
@@ -195,6 +199,8 @@ class Client:
             follower.catch_up()
             for present in follower.steps():
                 show_new_parts()
+                if present.is_held:
+                    return present
                 if present.cannot_get_its_image:
                     raise InfraError(f"{present.id} cannot start: {present.reason}", remedy=f"mlops stop {present.id}")
                 if timeout is not None and time.monotonic() - began > timeout:
@@ -327,6 +333,17 @@ class Client:
         self._keys(name).withdraw(caller, only_old=only_old)
 
     @explaining()
+    def promote(self, name: str) -> Run:
+        """Lets an endpoint's held canary take over. Returns its release at once, and `wait` tells how that ends."""
+        return promotion.promote(self.session, name)
+
+    @explaining()
+    def end_probation(self, name: str) -> Endpoint:
+        """Lets the version that an endpoint serves count as passed."""
+        promotion.end_probation(self.session, name)
+        return self.endpoint(name)
+
+    @explaining()
     def rollback(self, name: str, *, to: str = "", public: bool = False) -> Endpoint:
         """Serves the previous version of an endpoint again, or that with this id, and waits until all replicas do.
 
@@ -339,7 +356,7 @@ class Client:
     @explaining()
     def remove(self, name: str, *, keep_keys: bool = False) -> None:
         """Removes an endpoint with its versions, and with its keys unless a later one of its name is to have them."""
-        endpoints.remove(self.session, name, keep_keys=keep_keys)
+        endpoints.remove(self.session, name, self._say, keep_keys=keep_keys)
 
     @explaining()
     def start(self, submission: Submission) -> Run:

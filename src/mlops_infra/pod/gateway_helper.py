@@ -1,7 +1,7 @@
 """The container beside a replica's gateway. No request passes it.
 
-It gives HAProxy the keys, counts its log, keeps the sample for the next release, and tells the kubelet when the
-replica is ready, when its program has to be restarted, and when it may end.
+It gives HAProxy the keys, counts its log, keeps the sample for the next release and the records for the watcher, and
+tells the kubelet when the replica is ready, when its program has to be restarted, and when it may end.
 """
 
 from __future__ import annotations
@@ -28,17 +28,19 @@ from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
 from mlops_infra.pod.contract.names import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT
 from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.node_cache import cache
-from mlops_infra.pod.serving import first_request, sample
+from mlops_infra.pod.serving import first_request, record_buffer, sample
 from mlops_infra.pod.serving.archives import hold_unpacked
 from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.health import Health
+from mlops_infra.pod.serving.helper_server import GuardedPage, HelperServer
 from mlops_infra.pod.serving.progress import EngineProgress, ModelProgress
-from mlops_infra.pod.serving.replay_pages import HelperServer, ReplayPages
-from mlops_infra.pod.serving.request_log import Ended, RequestLog
+from mlops_infra.pod.serving.replay_pages import ReplayPages
+from mlops_infra.pod.serving.request_log import SILENCES, RequestLog
 
 _LEAVING = 8
 """The seconds until all ingress controllers have dropped a replica that ends."""
 _LONGEST_STREAM = 240
+_LONGEST_WAIT_FOR_WATCHER = 30
 _HANGING = LONGEST_WAIT // 2
 _PATIENCE_WITH_MODELS = 30
 _PATIENCE_WITH_ENGINES = 60
@@ -70,6 +72,7 @@ class Helper:
         self._health = Health(gateway.hang_timeout, patience, self._count_losses)
         self._was_dead = False
         self.replay = ReplayPages(gateway, lambda: self._ask_for_bytes(sample.COMMAND))
+        self.records = record_buffer.RecordBuffer(lambda: self._ask_for_bytes(record_buffer.COMMAND), say)
         self._progress: ModelProgress | EngineProgress | None = None
         if gateway.is_model_server:
             self._progress = ModelProgress(gateway.port)
@@ -110,11 +113,8 @@ class Helper:
         with connection, suppress(OSError):
             while received := connection.recv(2**20):
                 *lines, rest = (rest + received).split(b"\n")
-                for line, count in Counter(lines).items():
-                    try:
-                        self._log.add(Ended.of_line(line.decode()), count)
-                    except ValueError:
-                        say(f"not counted: {line!r}")
+                for notice in self._log.add_lines(lines):
+                    say(notice)
                 # Waking up for each line would take CPU time from the program.
                 time.sleep(0.05)
 
@@ -165,7 +165,10 @@ class Helper:
         now, waiting = int(time.time()), Counter[int]()
         for second, count in (started - answered).items():
             waiting[max(now - second, 0)] += count
-        return replace(self._log.counts(), waiting=waiting, open_answers=(answered - upgraded).total())
+        silences = Counter(map(int, self._ask(SILENCES).split()))
+        return replace(
+            self._log.counts(), waiting=waiting, open_answers=(answered - upgraded).total(), silences=silences
+        )
 
     def _metrics(self) -> str:
         labels = f'endpoint="{self._gateway.endpoint}",version="{self._gateway.version}"'
@@ -238,6 +241,10 @@ class Helper:
                 "upgraded" if seconds < _LONGEST_STREAM else "answered"
             ):
                 break
+        if self._gateway.record_share:
+            for _ in attempts(_LONGEST_WAIT_FOR_WATCHER, 0.5):
+                if self.records.hand_over_all():
+                    break
         return "drained\n"
 
 
@@ -248,7 +255,11 @@ def main(gateway: Gateway, port: int = METRICS_PORT) -> None:
     helper, last_problem = Helper(gateway), ""
     repeat_in_background(helper.watch_progress, say, seconds=2, seconds_after_failure=2)
     repeat_in_background(helper.replay.collect, say, seconds=1, seconds_after_failure=10)
-    HelperServer(port, helper.page_at, helper.replay).serve_in_background()
+    guarded = dict(helper.replay.by_path)
+    if gateway.record_share:
+        repeat_in_background(helper.records.collect, say, seconds=0.5, seconds_after_failure=10)
+        guarded[record_buffer.PAGE] = GuardedPage(gateway.watcher_permit, helper.records.exchange)
+    HelperServer(port, helper.page_at, guarded).serve_in_background()
     if not gateway.keys:
         helper.count_forever()
     Thread(target=helper.count_forever, daemon=True).start()

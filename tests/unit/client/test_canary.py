@@ -83,4 +83,4 @@ def test_the_counts_of_release_0_4_are_read():
 
 @pytest.mark.parametrize(("grpc", "status"), [("-", 200), ("0", 200), ("2", 500), ("3", 400), ("14", 503)])
 def test_an_error_of_grpc_counts_although_it_has_the_status_200(grpc, status):
-    assert Ended.of_line(f"200 3 -- KEY 1 1 {grpc} - -").status == status
+    assert Ended.of_line(f"200 3 -- KEY 1 1 {grpc} - - -").status == status

@@ -34,6 +34,8 @@ class Version:
     refuses: float = 0
     hangs: float = 0
     slower: float = 1
+    slow_share: float = 0
+    """The share of its requests that take 80 times as long."""
     has_gateway_of_0_4: bool = False
 
 
@@ -63,6 +65,8 @@ class Replica:
         if version.kind in STREAMED and not version.has_gateway_of_0_4:
             tokens = math.ceil(usual * self.random.lognormvariate(3, 0.4))
         seconds = usual * version.slower
+        if version.slow_share and self.random.random() < version.slow_share:
+            seconds *= 80
         return seconds, Ended(200, int(seconds * 1000), "", False, False, tokens)
 
     def counts_at(self, now):
@@ -74,7 +78,9 @@ class Replica:
             self.log.add(heapq.heappop(self.under_way)[2], 1)
         readers = int(not self.version.has_gateway_of_0_4)
         if self.version.kind in STREAMED:
-            return replace(self.log.counts(), stream_readers=readers, open_answers=len(self.under_way))
+            silences = Counter(int(now - began) for end, began, _ in self.under_way if end == math.inf)
+            counts = replace(self.log.counts(), stream_readers=readers, silence_readers=readers)
+            return replace(counts, open_answers=len(self.under_way), silences=silences)
         waiting = Counter(now - math.floor(began) for _, began, _ in self.under_way)
         return replace(self.log.counts(), stream_readers=readers, waiting=waiting)
 

@@ -100,7 +100,9 @@ def test_a_version_takes_over_after_its_canary_and_is_rolled_back(platform, clie
 
 
 def test_only_the_last_two_versions_are_stored_and_none_after_the_removal(platform, client):
-    ids = [released(platform, client).id for _ in range(3)]
+    ids = [released(platform, client).id for _ in range(2)]
+    client.end_probation("shop")
+    ids.append(released(platform, client).id)
     assert archives(platform) == sorted(ids[1:])
     client.remove("shop")
     assert archives(platform) == endpoint_objects(platform) == []

@@ -22,7 +22,8 @@ from mlops_infra.pod.contract.names import ENDPOINT_KEY
 from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.serving import release, replay, replay_access, replicas
 from mlops_infra.pod.serving.exchange import Request, send
-from mlops_infra.pod.serving.replay_pages import ADD, EXAMPLE_FILE, READ, SEND, digest_of_permit
+from mlops_infra.pod.serving.helper_server import digest_of_permit
+from mlops_infra.pod.serving.replay_pages import ADD, EXAMPLE_FILE, READ, SEND
 from mlops_infra.pod.serving.sample import LARGEST_BODY
 
 pytestmark = pytest.mark.tools

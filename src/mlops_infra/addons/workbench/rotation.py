@@ -94,6 +94,8 @@ class Rotate(PlatformChange[Rotation, Rotated]):
             person.note("· removing the old login")
             _apply(admin, person, salts.without_old(self.team))
             busy = [account for account in planned.accounts if not Namespace(admin, account.namespace).renew(account)]
+            for name in planned.namespaces:
+                Namespace(admin, name).restart_watchers()
             unconfirmed: tuple[str, ...] = ()
             if self.withdraws:
                 unconfirmed = _unconfirmed_keys(admin, planned.endpoints)

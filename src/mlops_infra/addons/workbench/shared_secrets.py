@@ -21,6 +21,7 @@ from mlops_infra.pod.contract import keys
 from mlops_infra.pod.contract.endpoints import (
     ENDPOINT,
     LONGEST_WAIT,
+    WATCHES,
     has_helper,
     is_recreating,
     is_rolled_out,
@@ -189,6 +190,10 @@ class Namespace:
         self.admin.run(f"{delete} && printf %s {quote(json.dumps(again))} | {create}")
         return True
 
+    def restart_watchers(self) -> None:
+        """Gives the endpoints' watchers new tokens and the new login. They go on where they were."""
+        self.admin.kubectl("-n", self.name, "delete", "pods", "-l", WATCHES)
+
     def _has_loaded(self, pod: str, fingerprint: str) -> bool:
         page = f"/api/v1/namespaces/{self.name}/pods/{pod}:{METRICS_PORT}/proxy/keys"
         try:
@@ -200,7 +205,9 @@ class Namespace:
         return {
             pod.spec.get("serviceAccountName", "")
             for pod in map(Pod, self._items("pods"))
-            if not pod.has_ended and "serviceAccountToken" in json.dumps(pod.spec.get("volumes"))
+            if not pod.has_ended
+            and "serviceAccountToken" in json.dumps(pod.spec.get("volumes"))
+            and WATCHES not in pod.labels
         }
 
     def _set_restarted(self, deployment: str, value: str | None) -> None:

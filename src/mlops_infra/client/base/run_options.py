@@ -110,7 +110,7 @@ class Options:
         return replace(recipe, **self.limits())
 
 
-ENDPOINT_DEFAULTS = {
+ENDPOINT_DEFAULTS: dict[str, Any] = {
     "public": False,
     "grpc": False,
     "batch": 1,
@@ -118,6 +118,9 @@ ENDPOINT_DEFAULTS = {
     "canary": "2m",
     "start_timeout": "15m",
     "hang_timeout": "10m",
+    "record": False,
+    "record_share": 100,
+    "record_days": 30,
 }
 
 
@@ -146,6 +149,11 @@ class EndpointOptions:
     allow_repeat: str = ""
     allow_different: bool = False
     check: str = ""
+    share: int | None = None
+    hold: bool = False
+    record: bool | None = None
+    record_share: int | None = None
+    record_days: int | None = None
 
     def __post_init__(self) -> None:
         _check_count("--port", self.port, least=0, most=65535)
@@ -154,9 +162,24 @@ class EndpointOptions:
         _check_count("--batch", self.batch, least=1, most=1000)
         _check_count("--replicas", self.replicas, least=1)
         _check_count("--max-replicas", self.max_replicas, least=1)
+        _check_count("--share", self.share, least=1, most=99)
+        _check_count("--record-share", self.record_share, least=1, most=100)
+        _check_count("--record-days", self.record_days, least=1, most=3650)
+        if self.replace and (self.share or self.hold):
+            raise UsageError("With --replace there is no canary for --share or --hold", remedy="Leave one of them out.")
         if self.replicas is not None:
             self.check_max_replicas()
-        for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower", "allow_different"):
+        for name in (
+            "public",
+            "grpc",
+            "sticky",
+            "keep",
+            "replace",
+            "allow_slower",
+            "allow_different",
+            "hold",
+            "record",
+        ):
             check_type(name, getattr(self, name), bool | None, "True or False")
         check_type("check", self.check, str, "the path of a file, as a string")
         check_type("allow_repeat", self.allow_repeat, str, "the id of a version")

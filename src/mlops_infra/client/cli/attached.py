@@ -21,11 +21,13 @@ from mlops_infra.pod.common.web import RequestError
 
 
 def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = lambda: None) -> Run:
-    """Follows a run to its end. After Ctrl-C it asks whether to stop it, and raises KeyboardInterrupt."""
+    """Follows a run until it ends or is held. After Ctrl-C it asks whether to stop it, and raises KeyboardInterrupt."""
     try:
         with follower:
             for run in follower.steps():
                 each_step()
+                if run.is_held:
+                    break
                 if run.cannot_get_its_image:
                     stop(follower.session, run)
                     raise InfraError(f"{run.id} was stopped: {run.reason}", remedy=IMAGE_REMEDY)

@@ -122,9 +122,10 @@ class Screen:
         served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES", "WHY")]
         for endpoint in endpoints:
             ready = f"{endpoint.ready}/{endpoint.replicas}"
-            why = (unready or {}).get(endpoint.name, "")
+            why = "; ".join(filter(None, [(unready or {}).get(endpoint.name, ""), *endpoint.notices]))
             served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves), why))
-        parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, *_gpu_tables(gpus or {})]
+        parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, _traffic_rows(endpoints)]
+        parts += _gpu_tables(gpus or {})
         parts.append(_busy_outside_rows((gpus or {}).get("cards", ())))
         parts.append(_folder_rows(folders or ()))
         tables = ["\n".join(_fitted_table(part)) for part in parts if len(part) > 1]
@@ -186,6 +187,16 @@ def _run_row(run: Run) -> tuple[str, ...]:
     gpus = (str(run.gpus or ""), _load_text(run.gpu_load), _memory_text(run.gpu_memory, run.gpu_memory_total))
     why = run.reason.partition("\n")[0]
     return run.id, run.person, state, _age(run.submitted), node, *gpus, _what_it_does(run), why
+
+
+def _traffic_rows(endpoints: Sequence[Endpoint]) -> list[tuple[str, ...]]:
+    rows: list[tuple[str, ...]] = [("LAST HOUR", "VERSION", "REQUESTS", "4XX", "5XX", "P50", "P95")]
+    for endpoint in endpoints:
+        for traffic in endpoint.traffic or ():
+            counts = map(str, (traffic.requests, traffic.refused, traffic.failed))
+            durations = ("" if value is None else f"{value} ms" for value in (traffic.p50_ms, traffic.p95_ms))
+            rows.append((endpoint.name, traffic.version, *counts, *durations))
+    return rows
 
 
 def _busy_outside_rows(cards: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:

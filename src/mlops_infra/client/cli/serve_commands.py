@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import typer
 
@@ -11,6 +11,9 @@ from mlops_infra.client.base.run_options import EndpointOptions, Options
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.errors import UsageError
+
+if TYPE_CHECKING:
+    from mlops_infra.client.serving.endpoints import Endpoint
 
 app = typer.Typer()
 
@@ -43,6 +46,19 @@ def serve(
         None, "--max-replicas", metavar="N", help="Autoscaling limit. Default: twice --replicas; with GPUs, --replicas."
     ),
     canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="Maximum duration of the canary test."),
+    share: int | None = typer.Option(
+        None, "--share", metavar="PERCENT", help="The canary's share of the requests. Default: 10."
+    ),
+    hold: bool = typer.Option(False, "--hold", help="Keep the canary until `mlops promote` or `mlops rollback`."),
+    record: bool | None = typer.Option(
+        None, "--record/--no-record", help="Store requests and answers in the team's bucket."
+    ),
+    record_share: int | None = typer.Option(
+        None, "--record-share", metavar="PERCENT", help="The share of the requests to record. Default: 100."
+    ),
+    record_days: int | None = typer.Option(
+        None, "--record-days", metavar="N", help="The days for which records are kept. Default: 30."
+    ),
     start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="Time limit for becoming ready."),
     hang_timeout: str = typer.Option(
         "10m", "--hang-timeout", metavar="SPAN", help="Restart a program that hangs, or fails --health, for this long."
@@ -78,7 +94,8 @@ def serve(
     """Serve an MLflow model, a language model, or your own server.
 
     A new version of a model first has to answer recent requests like the served one. Any new version then gets a
-    tenth of the requests, and is rejected if they fail, hang or are much slower.
+    tenth of the requests, and is rejected if they fail, hang or are much slower. After its takeover it is on
+    probation, and is rolled back if it fails.
 
     \b
     Examples:  mlops serve models:/wine@champion
@@ -100,7 +117,8 @@ def serve(
     endpoint = EndpointOptions(
         name=name, port=port, health=health, grpc=grpc, sticky=sticky, batch=batch, max_replicas=max_replicas,
         keep=keep, replace=replace, allow_slower=allow_slower, allow_repeat=allow_repeat,
-        allow_different=allow_different, check=check,
+        allow_different=allow_different, check=check, share=share, hold=hold,
+        record=record, record_share=record_share, record_days=record_days,
         **{option: value for option, value in with_defaults.items() if _is_typed(context, option)},
     )  # fmt: skip
     from mlops_infra.client.base.login import outer_run
@@ -118,15 +136,53 @@ def serve(
     if detach:
         return 0
     ended = follow(Follower(client.session, started, screen.log, screen.say), screen)
-    if ended.state != "finished":
+    if ended.state != "finished" and not ended.is_held:
         return conclude(client.session, screen, ended)
     served = client.endpoint(version.serving.name)
+    _say_probation(screen, served)
     text, curl = f"{served.url} serves {served.serves}.", None
+    if held := served.candidate:
+        text = f"{served.url} serves {served.serves}, and {held.serves} to {held.share}% of the requests."
     # A run has no copy of the CA's certificate, and does not know its path on the machine of the log's reader.
     if not outer_run():
         curl = version.curl_line()
         text += f" To call it:\n{curl}"
     screen.answer({**asdict(served), "curl": curl, "changed": served.version == started.id}, text)
+    return 0
+
+
+def _say_probation(screen: Screen, served: Endpoint) -> None:
+    probation = served.probation
+    if probation and probation.state == "running" and not served.candidate:
+        outcome = "it is rolled back" if probation.rolls_back else "`mlops ps` and an alert say so, but it stays"
+        screen.say(f"version {served.version} is {probation.reason}. If it fails, {outcome}")
+    elif probation and probation.reason:
+        screen.say(probation.reason)
+
+
+@app.command()
+def promote(
+    name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."),
+    ends_probation: bool = typer.Option(False, "--end-probation", help="Instead, let the served version pass."),
+    as_json: bool = shared.JSON,
+) -> int:
+    """Let the canary of `mlops serve --hold` take over."""
+    from mlops_infra.client.cli.attached import conclude, follow
+    from mlops_infra.client.runs.follow import Follower
+
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
+    if ends_probation:
+        client.end_probation(name)
+    else:
+        follower = Follower(client.session, client.promote(name), screen.log, screen.say)
+        follower.catch_up(0)
+        ended = follow(follower, screen)
+        if ended.state != "finished":
+            return conclude(client.session, screen, ended)
+    served = client.endpoint(name)
+    _say_probation(screen, served)
+    screen.answer(asdict(served), f"{served.url} serves {served.serves} (version {served.version}).")
     return 0
 
 
@@ -138,7 +194,7 @@ def _is_typed(context: typer.Context, option: str) -> bool:
 @app.command()
 def rollback(
     name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."),
-    to: str = typer.Option("", "--to", metavar="VERSION", help="One of its last two versions, even after a rollback."),
+    to: str = typer.Option("", "--to", metavar="VERSION", help="One of its kept versions, even after a rollback."),
     public: bool = typer.Option(False, "--public", help="Allow a version that does not require an API key."),
     as_json: bool = shared.JSON,
 ) -> None:

@@ -41,7 +41,7 @@ _PARTS = (
     *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "common", "terminal", "render", "model")),
     "addons/workbench/release.toml",
 )
-_VERB = r"(run|serve|pull|ps|rollback|stop|logs|key)\b"
+_VERB = r"(run|serve|pull|ps|promote|rollback|stop|logs|key)\b"
 _IN_SHELL = re.compile(rf"(?m)^[^#\n]*(\bmlops +(--json +)?{_VERB}|mlops_infra\.client)")
 _IN_PYTHON = re.compile(rf"""(?m)^[^#\n]*([(\[]\s*f?["']mlops(["'],| +(--json +)?{_VERB})|mlops_infra\.client)""")
 """An import, or a command as the first argument of a call. A docstring often says how to start its script."""

@@ -29,7 +29,7 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
 from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, Tracking, artifact_path, experiment_ids, tags_of
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT, HELD, PROMOTED
 from mlops_infra.pod.contract.folders import CLAIM_PREFIX
 from mlops_infra.pod.contract.jobs import (
     ID,
@@ -114,6 +114,11 @@ class Run:
         return self.state not in ("waiting", "running", "saving")
 
     @property
+    def is_held(self) -> bool:
+        """Whether it is a release whose canary waits for a person's decision."""
+        return self.kind == "release" and self.reason.startswith(HELD)
+
+    @property
     def cannot_get_its_image(self) -> bool:
         """Whether it waits for an image that does not exist, or that the platform may not pull."""
         return "cannot be pulled" in self.reason and is_final(self.reason) and not self.has_ended
@@ -145,7 +150,9 @@ def run_of(job: Json) -> Run:
         return replace(run, state="finished", exit_code=0)
     if WAITS in annotations:
         return replace(run, state="waiting", reason=annotations[WAITS])
-    return replace(run, reason=annotations.get(PROGRESS, "")) if run.state == "running" else run
+    if run.state == "running" and PROMOTED not in annotations:
+        return replace(run, reason=annotations.get(PROGRESS, ""))
+    return run
 
 
 def _stopped_as_idle(run: Run, reason: str) -> Run:

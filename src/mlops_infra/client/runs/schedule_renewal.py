@@ -9,8 +9,9 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
 from mlops_infra.client.runs.inside import ClientArchive
 from mlops_infra.client.runs.resuming import without_default_limit
-from mlops_infra.client.runs.schedules import find_cron_job, schedule_named, store_programs, unchanged_since
+from mlops_infra.client.runs.schedules import find_cron_job, schedule_named, store_programs
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.api import unchanged_since
 from mlops_infra.pod.contract.programs_release import is_schedule_outdated
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.schedule import (

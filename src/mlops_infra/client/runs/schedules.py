@@ -155,11 +155,6 @@ def store_programs(session: Session) -> None:
         session.api("POST", "configmaps", objects.programs())
 
 
-def unchanged_since(resource: Json) -> Json:
-    """Returns the step of a JSON patch that fails if somebody has changed the object's `spec` since it was read."""
-    return {"op": "test", "path": "/metadata/generation", "value": resource["metadata"].get("generation")}
-
-
 def remove_schedule(session: Session, name: str) -> list[Run]:
     """Removes a schedule with its secrets. Returns the runs that this has stopped."""
     set_paused(session, name, is_paused=True)

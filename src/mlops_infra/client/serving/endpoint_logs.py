@@ -1,22 +1,27 @@
-"""What the programs of an endpoint's replicas print, and why one that hung was restarted."""
+"""What the programs of an endpoint's replicas print, with their failed requests and the reasons for restarts."""
 
 from __future__ import annotations
 
 import re
 import time
 from collections.abc import Callable
+from functools import partial
+from operator import itemgetter
 from typing import NoReturn
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.serving.endpoints import endpoint_named
-from mlops_infra.client.serving.unready import program_status
+from mlops_infra.client.serving.endpoints import deployment_named
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.threads import in_background
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT, has_helper
 from mlops_infra.pod.serving.health import RESTARTED
+from mlops_infra.pod.serving.record_buffer import NOT_RECORDED
+from mlops_infra.pod.serving.request_log import FAILED_REQUEST
 from mlops_infra.pod.serving.switching import VERSION
 
 _USUAL_TAIL = 200
+_FOR_USERS = (RESTARTED, FAILED_REQUEST, NOT_RECORDED)
 
 
 class ReplicaLogs:
@@ -34,17 +39,21 @@ class ReplicaLogs:
 
     def read(self) -> dict[str, str]:
         """Returns the text of each replica's program, or of its init container while that has not ended."""
-        found: dict[str, str] = {}
-        for pod, container in self._sources():
-            if container == "helper":
-                for line in self._new_lines((pod, container), is_earliest=True)[-1:]:
-                    found[pod] = f"{line}\n{found[pod]}"
-                continue
+        asked = {source: in_background(partial(self._lines, source, self._limits)) for source in self._sources()}
+        by_pod: dict[str, list[tuple[str, str]]] = {}
+        for (pod, container), answer in asked.items():
             try:
-                found[pod] = self._session.api("GET", f"pods/{pod}/log", container=container, **self._limits) or ""
+                lines = _shown(container, answer.result())
             except InfraError as error:
-                found[pod] = f"mlops: its log cannot be read: {error.details}\n"
-        return found
+                lines = [("", f"mlops: the log of its {container} cannot be read: {error.details}")]
+            by_pod[pod] = sorted([*by_pod.get(pod, ()), *lines], key=itemgetter(0))
+        return {pod: self._text_of([line for _, line in lines]) for pod, lines in by_pod.items()}
+
+    def _text_of(self, lines: list[str]) -> str:
+        """The reason for the last restart stays, however much the program has printed since."""
+        first = max(len(lines) - self._limits.get("tailLines", len(lines)), 0)
+        restarts = [line for line in lines[:first] if RESTARTED in line]
+        return "".join(f"{line}\n" for line in (*restarts[-1:], *lines[first:]))
 
     def follow(self, show: Callable[[str, str], None], say: Callable[[str], None]) -> NoReturn:
         """Shows each line with its pod, also of later replicas. Raises InfraError when the endpoint is gone."""
@@ -53,7 +62,7 @@ class ReplicaLogs:
             try:
                 sources = self._sources()
                 if not sources:
-                    endpoint_named(self._session, self._name)
+                    deployment_named(self._session, self._name)
                 for source in sources:
                     for line in self._new_lines(source, is_earliest=source in earliest):
                         show(source[0], line)
@@ -71,33 +80,45 @@ class ReplicaLogs:
         for pod in pods:
             name = pod["metadata"]["name"]
             sources.append((name, "fetch" if pod["status"]["phase"] == "Pending" else "program"))
-            if program_status(pod).get("restartCount"):
+            if has_helper(pod) and pod["status"]["phase"] != "Pending":
                 sources.append((name, "helper"))
         return sources
 
+    def _lines(self, source: tuple[str, str], limits: Json) -> list[tuple[str, str]]:
+        """Returns a container's lines with their times. Raises InfraError."""
+        pod, container = source
+        text = self._session.api("GET", f"pods/{pod}/log", container=container, timestamps="true", **limits) or ""
+        # The kubelet writes all times with the same length, in its node's zone, so they compare as texts.
+        parts = (line.partition(" ") for line in text.split("\n") if line[:4].isdigit() and line[19:20] == ".")
+        return [(stamp, line) for stamp, _, line in parts]
+
     def _new_lines(self, source: tuple[str, str], *, is_earliest: bool) -> list[str]:
-        (pod, container), last = source, self._last_times.get(source)
+        last = self._last_times.get(source)
         limits: Json = {"sinceTime": _in_whole_seconds(last)} if last else {}
         is_start = last is None and is_earliest
         if is_start:
             # Even with --tail 0 the time of the last line is needed.
             limits = {name: max(value, 1) for name, value in self._limits.items()}
         try:
-            text = self._session.api("GET", f"pods/{pod}/log", container=container, timestamps="true", **limits) or ""
+            stamped = self._lines(source, limits)
         except InfraError:
             return []  # It has not started, or its node is away. The other replicas must not wait for it.
-        # The kubelet writes all times with the same length, in its node's zone, so they compare as texts.
-        stamped = [line.partition(" ") for line in text.split("\n") if line[:4].isdigit() and line[19:20] == "."]
-        new = [(stamp, line) for stamp, _, line in stamped if stamp > (last or "")]
+        new = [(stamp, line) for stamp, line in stamped if stamp > (last or "")]
         if new:
             self._last_times[source] = max(stamp for stamp, _ in new)
         elif is_start and "sinceSeconds" not in self._limits:
             self._last_times[source] = ""
         if is_start and self._limits.get("tailLines") == 0:
             return []
-        if container == "helper":
-            return [f"{line} (at {_in_whole_seconds(stamp)})" for stamp, line in new if RESTARTED in line]
-        return [line for _, line in new]
+        return [line for _, line in _shown(source[1], new)]
+
+
+def _shown(container: str, lines: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Of a helper's lines only some are for users. They get their time."""
+    if container != "helper":
+        return lines
+    wanted = [(stamp, line) for stamp, line in lines if any(words in line for words in _FOR_USERS)]
+    return [(stamp, f"{line} (at {_in_whole_seconds(stamp)})") for stamp, line in wanted]
 
 
 def _in_whole_seconds(stamp: str) -> str:

@@ -3,20 +3,38 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run, run_of, stop, wait_until_saved
+from mlops_infra.client.serving.endpoint_state import (
+    Candidate,
+    Probation,
+    Traffic,
+    candidate_of,
+    describe_probation,
+    last_hour,
+    ledger_of,
+)
 from mlops_infra.common.json_types import Json
+from mlops_infra.common.threads import in_background
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper, subdomain
+from mlops_infra.pod.contract.endpoints import (
+    ENDPOINT,
+    HAS_RECORDS,
+    SERVES,
+    WATCHES,
+    has_helper,
+    records_folder,
+    subdomain,
+    watcher_name,
+)
 from mlops_infra.pod.contract.jobs import is_leaving
 from mlops_infra.pod.contract.programs_release import is_endpoint_outdated
-from mlops_infra.pod.serving.switching import (
-    STORED,
-    VERSION,
-    previous_of,
-)
+from mlops_infra.pod.serving.switching import STORED, VERSION, kept_templates
+from mlops_infra.pod.serving.traffic import Ledger
 
 NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,48}[a-z0-9])?")
 _KINDS = ("ingresses", "horizontalpodautoscalers", "poddisruptionbudgets", "services", "secrets", "deployments")
@@ -34,20 +52,59 @@ class Endpoint:
     replicas: int
     is_outdated: bool = False
     """Whether it runs the programs of an older release."""
+    traffic: tuple[Traffic, ...] | None = None
+    """That of the last hour, by version. It is None if it is not known."""
+    probation: Probation | None = None
+    candidate: Candidate | None = None
+
+    @property
+    def notices(self) -> list[str]:
+        """What a person should know about it, apart from its replicas."""
+        notices = []
+        if held := self.candidate:
+            notices.append(f"version {held.version} is held with {held.share}% of the requests")
+        if self.probation and self.probation.reason:
+            notices.append(self.probation.reason)
+        if self.traffic is None and not self.is_outdated:
+            notices.append("its requests are not being counted or judged")
+        return notices
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointObjects:
+    """What the platform has of one endpoint."""
+
+    deployment: Json
+    canaries: list[Json]
+    ledger: Ledger | None
+
+
+def read_endpoints(session: Session, name: str = "") -> list[EndpointObjects]:
+    """Returns those of all endpoints, or of the one with this name."""
+    value = f"={name}" if name else ""
+    listed = in_background(lambda: session.items("deployments", f"{WATCHES}{value}"))
+    by_endpoint = defaultdict[str, list[Json]](list)
+    for deployment in session.items("deployments", f"{ENDPOINT}{value}"):
+        by_endpoint[deployment["metadata"]["labels"][ENDPOINT]].append(deployment)
+    watchers = {watcher["metadata"]["labels"][WATCHES]: watcher for watcher in listed.result()}
+    found = []
+    for endpoint, deployments in sorted(by_endpoint.items()):
+        for deployment in deployments:
+            if deployment["metadata"]["name"].startswith("serve-"):
+                canaries = [other for other in deployments if other is not deployment]
+                found.append(EndpointObjects(deployment, canaries, ledger_of(watchers.get(endpoint))))
+    return found
 
 
 def list_endpoints(session: Session) -> list[Endpoint]:
-    deployments = session.items("deployments", ENDPOINT)
-    return [endpoint_of(session, found) for found in deployments if found["metadata"]["name"].startswith("serve-")]
+    return [endpoint_of(session, objects) for objects in read_endpoints(session)]
 
 
 def endpoint_named(session: Session, name: str) -> Endpoint:
-    return endpoint_of(session, deployment_named(session, name))
-
-
-def kept_templates(deployment: Json) -> list[Json]:
-    """Returns the pod templates of the versions that an endpoint keeps."""
-    return list(filter(None, (deployment["spec"]["template"], previous_of(deployment))))
+    found = read_endpoints(session, name) if NAME.fullmatch(name) else []
+    if not found:
+        raise _no_endpoint(name)
+    return endpoint_of(session, found[0])
 
 
 def keys_secret(session: Session, name: str) -> Json | None:
@@ -69,7 +126,7 @@ def refuse_old_gateway(session: Session, name: str) -> None:
         raise InfraError(f"{name} runs the gateway of an earlier `mlops`", remedy=f"mlops renew {name}")
 
 
-def remove(session: Session, name: str, *, keep_keys: bool = False) -> None:
+def remove(session: Session, name: str, say: Callable[[str], None], *, keep_keys: bool = False) -> None:
     """Removes an endpoint. Its Deployment goes last, so that an interrupted removal can be repeated."""
     selected, was_released = f"{ENDPOINT}={name}", NAME.fullmatch(name) and stop_releases(session, name)
     # A first release cleans up when it is stopped, and an earlier removal may have left the keys.
@@ -77,6 +134,12 @@ def remove(session: Session, name: str, *, keep_keys: bool = False) -> None:
     if not is_partly_gone or session.api("GET", f"deployments/serve-{name}"):
         for template in kept_templates(deployment_named(session, name)):
             session.tracking.delete(template["metadata"]["annotations"][STORED])
+    watcher = session.api("GET", f"deployments/{watcher_name(name)}")
+    if watcher and WATCHES in watcher["metadata"].get("labels", {}):
+        if HAS_RECORDS in watcher["metadata"].get("annotations", {}):
+            say(f"the records in s3://{session.settings.bucket}/{records_folder(name)} stay until they expire")
+        else:
+            session.api("DELETE", f"deployments/{watcher_name(name)}")
     for kind in _KINDS:
         if kind == "secrets" and keep_keys:
             session.api("DELETE", kind, labelSelector=selected, fieldSelector=f"metadata.name!=serve-{name}")
@@ -98,13 +161,22 @@ def stop_releases(session: Session, name: str) -> bool:
 def deployment_named(session: Session, name: str) -> Json:
     found = session.api("GET", f"deployments/serve-{name}") if NAME.fullmatch(name) else None
     if not found or ENDPOINT not in found["metadata"].get("labels", {}):
-        raise InfraError(f"There is no endpoint {name}", remedy="`mlops ps` lists the endpoints.")
+        raise _no_endpoint(name)
     return dict(found)
 
 
-def endpoint_of(session: Session, deployment: Json) -> Endpoint:
+def _no_endpoint(name: str) -> InfraError:
+    return InfraError(f"There is no endpoint {name}", remedy="`mlops ps` lists the endpoints.")
+
+
+def endpoint_of(session: Session, objects: EndpointObjects) -> Endpoint:
+    deployment = objects.deployment
     metadata = deployment["spec"]["template"]["metadata"]
     name = metadata["labels"][ENDPOINT]
+    candidate = next(filter(None, map(candidate_of, objects.canaries)), None)
+    answering = [metadata["labels"][VERSION]]
+    if candidate:
+        answering.append(candidate.version)
     return Endpoint(
         name=name,
         url=url_of(session, name),
@@ -113,6 +185,9 @@ def endpoint_of(session: Session, deployment: Json) -> Endpoint:
         ready=deployment["status"].get("readyReplicas", 0),
         replicas=deployment["spec"]["replicas"],
         is_outdated=is_endpoint_outdated(deployment),
+        traffic=last_hour(objects.ledger, answering) if objects.ledger else None,
+        probation=describe_probation(deployment, objects.ledger),
+        candidate=candidate,
     )
 
 

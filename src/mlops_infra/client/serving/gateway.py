@@ -5,7 +5,17 @@ from __future__ import annotations
 import json
 from typing import Literal
 
-from mlops_infra.pod.contract.names import ADMIN_SOCKET, GATEWAY_PORT, KEY_MAP, LOADED, LOG_SOCKET, REPLAY_HEADER
+from mlops_infra.client.serving.gateway_filters import lua_source
+from mlops_infra.pod.contract.names import (
+    ADMIN_SOCKET,
+    GATEWAY_PORT,
+    KEY_MAP,
+    LOADED,
+    LOG_SOCKET,
+    REPLAY_HEADER,
+    REQUEST_ID_HEADER,
+    VERSION_HEADER,
+)
 from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.serving import sample
 from mlops_infra.pod.serving.request_log import FORMAT
@@ -27,136 +37,8 @@ _CONNECTIONS = {
     "engine": "option http-server-close",
     "grpc": "default-server proto h2",
 }
-_EVENT_READER = r"""
--- A stream has sent its status before it fails. These are the errors of OpenAI's and Anthropic's APIs. None matches
--- what a model writes, because JSON escapes its quotes and line breaks.
-local ERRORS = {
-  '\ndata: ?{ ?"error": ?{ ?"',
-  '\ndata: ?{ ?"error": ?"[^"]',
-  '\ndata: ?{ ?"type": ?"error"',
-  '\nevent: ?error[\r\n]',
-  '"type": ?"response%.failed"',
-  '"finish_reason": ?"error"',
-}
-local LONGEST_ERROR = 32
-local DATA = "\ndata:"
-
-local function has_error(text)
-  -- A plain search is much faster than a pattern.
-  if text:find("error", 1, true) or text:find("failed", 1, true) then
-    for _, pattern in ipairs(ERRORS) do
-      if text:find(pattern) then
-        return true
-      end
-    end
-  end
-  return false
-end
-
--- It holds nothing back. An event may arrive in pieces, so it remembers the last bytes.
-local function read_events(self, txn, message)
-  local piece = message:input() > 0 and message:body()
-  if not piece then
-    return
-  end
-  local text = self.tail .. piece
-  if has_error(text) then
-    txn:set_var("txn.error_event", 1)
-  end
-  if self.tokens then
-    local at = text:find(DATA, math.max(#self.tail - #DATA + 2, 1), true)
-    while at do
-      self.tokens = self.tokens + 1
-      at = text:find(DATA, at + 1, true)
-    end
-    txn:set_var("txn.tokens", self.tokens)
-  end
-  self.tail = text:sub(-LONGEST_ERROR)
-end
-"""
-_WHOLE_FILTER = r"""
--- HAProxy logs a program that sends data and breaks off at once as a caller who has left, unless a filter sees that
--- data. An answer that ends with its connection must stay unfiltered: HAProxy 3.0 may then drop its last bytes.
-local Whole = {id = "whole", flags = filter.FLT_CFG_FL_HTX}
-Whole.__index = Whole
-
-function Whole:new()
-  return setmetatable({}, Whole)
-end
-
-function Whole:http_headers(txn, message)
-  if not message:is_resp() then
-    return
-  end
-  local headers = message:get_headers()
-  local kind = headers["content-type"]
-  local has_events = kind and kind[0]:find("^text/event%-stream")
-  if has_events then
-    self.tail = "\n"
-    self.tokens = txn:get_var("txn.tokens")
-  end
-  if headers["transfer-encoding"] or (has_events and headers["content-length"]) then
-    filter.register_data_filter(self, message.channel)
-  end
-end
-
-function Whole:http_payload(txn, message)
-  if self.tail then
-    read_events(self, txn, message)
-  end
-end
-
-core.register_filter("whole", Whole, function(whole) return whole end)
-"""
 _SAMPLED = ("model", "engine")
 """The programs whose requests are replayed. A user's own server may have side effects."""
-_SAMPLE_FILTER = f"""
--- It copies the bodies of answered requests while they pass, and keeps a bounded number until the helper fetches them.
-local LARGEST_BODY, MOST_WAITING, MOST_WAITING_BYTES = {sample.LARGEST_BODY}, 100, {4 * sample.LARGEST_BODY}
-local waiting, waiting_bytes = {{}}, 0
-local Sample = {{id = "sample", flags = filter.FLT_CFG_FL_HTX}}
-Sample.__index = Sample
-
-local function has_room()
-  return #waiting < MOST_WAITING and waiting_bytes < MOST_WAITING_BYTES
-end
-
-function Sample:new()
-  return has_room() and setmetatable({{size = 0, pieces = {{}}}}, Sample) or nil
-end
-
-function Sample:http_headers(txn, message)
-  if not message:is_resp() then
-    self.path = txn.f:path()
-    filter.register_data_filter(self, message.channel)
-  elseif self.is_whole and txn.f:status() == 200 and has_room() then
-    -- HAProxy's own count has one more byte for the end of a chunked body.
-    local body = table.concat(self.pieces)
-    table.insert(waiting, #body .. " " .. self.path .. "\\n" .. body)
-    waiting_bytes = waiting_bytes + #body
-  end
-end
-
-function Sample:http_payload(txn, message)
-  self.size = self.size + message:input()
-  if message:input() > 0 and self.size <= LARGEST_BODY then
-    table.insert(self.pieces, message:body() or "")
-  end
-end
-
-function Sample:http_end(txn, message)
-  if not message:is_resp() then
-    self.is_whole = self.path and self.size <= LARGEST_BODY
-  end
-end
-
-core.register_filter("sample", Sample, function(sample) return sample end)
-core.register_cli({{"{sample.COMMAND}"}}, "the requests since the last call", function(applet)
-  local requests = table.concat(waiting)
-  waiting, waiting_bytes = {{}}, 0
-  applet:send(requests)
-end)
-"""
 
 
 def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") -> dict[str, str]:
@@ -168,7 +50,7 @@ def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") ->
         sections.append(f"{_backend('sampled', gateway, program)}  filter lua.limit\n  filter lua.sample\n")
     return {
         CONFIG_FILE: "\n".join(sections),
-        LUA_FILE: _limit_filter(program) + _EVENT_READER + _WHOLE_FILTER + _SAMPLE_FILTER,
+        LUA_FILE: lua_source(MOST_MEBIBYTES * 2**20, _error_body(_TOO_LARGE, program), gateway.record_share),
         KEY_MAP: "# The helper fills this map in memory.\n",
     }
 
@@ -225,6 +107,14 @@ defaults
 
 def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     rules = [f"bind {bind}", "log ring@requests local0", f"log-format '{FORMAT}'", "option http-ignore-probes"]
+    rules += [
+        "unique-id-format %[uuid]",
+        f"http-request set-header {REQUEST_ID_HEADER} %[unique-id]",
+        f"http-after-response set-header {REQUEST_ID_HEADER} %[unique-id]",
+        f"http-after-response set-header {VERSION_HEADER} {gateway.version}",
+    ]
+    if gateway.record_share:
+        rules.append("filter lua.record")
     if program != "model":
         # Otherwise the kernel holds each piece of a streamed answer back for 200 ms, to fill its packet.
         rules.append("option http-no-delay")
@@ -257,6 +147,7 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     ]
     if program in ("model", "engine"):
         rules.append("http-response set-header access-control-allow-origin *")
+        rules.append(f"http-response set-header access-control-expose-headers {VERSION_HEADER},{REQUEST_ID_HEADER}")
     if program in _SAMPLED:
         rules += [
             "# Only so many pay for the filter.",
@@ -326,43 +217,4 @@ backend {name}
   option redispatch 1
   server ipv4 127.0.0.1:{gateway.port}
   server ipv6 [::1]:{gateway.port}
-"""
-
-
-def _limit_filter(program: Program) -> str:
-    return f"""\
--- HAProxy has no setting that limits a body without a length while it streams.
-local MOST_BYTES = {MOST_MEBIBYTES * 2**20}
-local Limit = {{id = "limit", flags = filter.FLT_CFG_FL_HTX}}
-Limit.__index = Limit
-
-function Limit:new()
-  return setmetatable({{size = 0}}, Limit)
-end
-
-function Limit:start_analyze(txn, channel)
-  if not channel:is_resp() then
-    filter.register_data_filter(self, channel)
-  end
-end
-
--- An answer in the middle of a body loses its text and closes the connection, and an ingress controller that is cut
--- off while it sends answers 502. So the rest of the body is dropped first, up to twice the limit.
-function Limit:http_payload(txn, message)
-  self.size = self.size + message:input()
-  if self.size > 2 * MOST_BYTES then
-    txn:done({{status = 413}})
-  elseif self.size > MOST_BYTES then
-    message:remove()
-  end
-end
-
-function Limit:http_end(txn, message)
-  if self.size > MOST_BYTES then
-    local headers = {{["content-type"] = {{"application/json"}}, ["access-control-allow-origin"] = {{"*"}}}}
-    txn:done({{status = 413, headers = headers, body = [[{_error_body(_TOO_LARGE, program)}]]}})
-  end
-end
-
-core.register_filter("limit", Limit, function(limit) return limit end)
 """

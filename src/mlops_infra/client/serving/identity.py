@@ -32,6 +32,8 @@ _OF_THE_RELEASE = (
     "keeps_options",
     "repeats",
     "start_timeout",
+    "share",
+    "holds",
 )
 """The fields of Serving that say how a version takes over, and not what it is."""
 
@@ -51,6 +53,8 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving, run
     fields = asdict(recipe)
     program = {name: fields[name] for name in (*_OF_RECIPE, *_OF_RESOURCES)}
     options = {name: value for name, value in asdict(serving).items() if name not in _OF_THE_RELEASE}
+    if not serving.recording:
+        del options["recording"]  # Stored digests lack it.
     packages = sorted(serving.options.get("packages", ()))
     if day := serving.options.get("as_of"):
         program["as_of"] = day

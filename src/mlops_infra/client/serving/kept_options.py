@@ -11,6 +11,7 @@ from typing import Any
 from mlops_infra.client.base.run_options import ENDPOINT_DEFAULTS, EndpointOptions, Options
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.defaults import merged_with
+from mlops_infra.client.project.env_files import is_credential
 from mlops_infra.client.runs.runs import find_run
 from mlops_infra.client.runs.submit import recipe_of
 from mlops_infra.client.serving.language_models import is_language_model
@@ -98,6 +99,12 @@ class Earlier:
 
     def secrets(self) -> dict[str, str]:
         return self._secret_entries() if self.values.get("secrets") else {}
+
+    def credentials(self) -> dict[str, str]:
+        """Returns the values of its --secret, and those of its --env that look like credentials."""
+        stored = self.secrets()
+        of_env = {name: value for name, value in self.values.get("env", {}).items() if is_credential(name, value)}
+        return of_env | {name: stored.get(name, "") for name in self.values.get("secrets", ())}
 
     def _secret_entries(self) -> dict[str, str]:
         return texts_of(self._session.api("GET", f"secrets/version-{version_of(self._template)}") or {})

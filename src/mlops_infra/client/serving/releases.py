@@ -38,18 +38,19 @@ from mlops_infra.client.serving.language_models import (
 )
 from mlops_infra.client.serving.model_files import model_files, name_in
 from mlops_infra.client.serving.model_names import with_names
+from mlops_infra.client.serving.rollback import why_not_automatically
 from mlops_infra.client.serving.served_model import MODEL_PORT, model_recipe
-from mlops_infra.client.serving.serving_objects import Serving, Version, rollout_of
+from mlops_infra.client.serving.serving_objects import Serving, Version, recording_of, rollout_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
-from mlops_infra.pod.contract.endpoints import ENDPOINT, knows_replay
+from mlops_infra.pod.contract.endpoints import ENDPOINT, knows_replay, records_folder
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
 from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS, STRICT_SINCE
 from mlops_infra.pod.contract.names import CHECKS, ENDPOINT_KEY
-from mlops_infra.pod.contract.order import Rollout
+from mlops_infra.pod.contract.order import USUAL_SHARE, Rollout
 from mlops_infra.pod.contract.programs_release import has_older_programs
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import ROUTING
@@ -79,6 +80,8 @@ def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) 
         raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
     if endpoint.grpc and endpoint.check:
         raise UsageError("--check sends HTTP requests, and cannot be combined with --grpc", remedy="Leave it out.")
+    if endpoint.grpc and endpoint.record:
+        raise UsageError("--record stores HTTP requests, and cannot be combined with --grpc", remedy="Leave it out.")
     if not is_model(words) and endpoint.value("batch") > 1:
         raise UsageError("--batch is only for MLflow models", remedy="Leave it out.")
 
@@ -170,6 +173,8 @@ class NewVersion:
             raise InfraError(f"A schedule has the name {name}", remedy="Choose another --name.")
         if others := releases_under_way(session, name):
             remedy = f"Wait for it: mlops logs -f {others[0].id}"
+            if others[0].is_held:
+                remedy = f"Its canary waits for a decision: `mlops promote {name}` or `mlops rollback {name}`"
             raise InfraError(f"{others[0].person} is releasing {name}", remedy=remedy)
         template = rollout.serving["deployments"]["spec"]["template"]
         own_pod = self.submission.own_pod(rollout)
@@ -198,6 +203,19 @@ class NewVersion:
         keys = Keys(session, self.serving.name, submission.say)
         rollout = replace(rollout, keeps_keys=not keys.create(), has_checks=CHECKS in submission.locks)
         running = _running(session, self.serving.name)
+        if running:
+            values = submission.recipe.env | submission.secret_values()
+            rollout = replace(
+                rollout, only_alerts=why_not_automatically(Earlier(session, running), self.serving, values)
+            )
+            self._say_if_overloaded(running)
+        if recording := self.serving.recording:
+            readers = "the team" if session.settings.team else "everybody with a grant"
+            place = f"s3://{session.settings.bucket}/{records_folder(self.serving.name)}"
+            submission.say(
+                f"{recording.share}% of the requests are recorded in {place} for {recording.days} days, "
+                f"where {readers} can read them"
+            )
         rollout = with_digests(rollout, submission, self.serving, running)
         for_replay = {}
         if running and not knows_replay(running["spec"]["template"]):
@@ -222,6 +240,13 @@ class NewVersion:
         if session.tracking.server.ca_file:
             curl += f" --cacert {shlex.quote(str(ca_copy()))}"
         return f"{curl} {shlex.quote(url_of(session, name) + path)}{body}"
+
+    def _say_if_overloaded(self, running: Json) -> None:
+        replicas = running["spec"]["replicas"]
+        if self.serving.share > USUAL_SHARE and self.serving.share * replicas > 100:
+            self.submission.say(
+                f"warning: the canary is one replica, and gets more requests than each of the {replicas} old ones had"
+            )
 
     def _say_if_stricter(self) -> None:
         """Says so if the served model has MLflow's conversions, and the new one will not."""
@@ -306,6 +331,17 @@ class NewVersion:
             raise InfraError(brief, cause=cause, remedy=remedy)
 
 
+def _check_takes_effect(session: Session, name: str, endpoint: EndpointOptions) -> None:
+    """Raises InfraError if an option for holding or recording would have no effect."""
+    if endpoint.hold and not _running(session, name):
+        raise UsageError(f"{name} has no version yet, so there is no canary to hold", remedy="Leave out --hold.")
+    if (endpoint.record_share or endpoint.record_days) and endpoint.record is None:
+        raise UsageError("--record-share and --record-days need --record", remedy="Add --record, or leave them out.")
+    if endpoint.record and not session.settings.bucket:
+        remedy = "Ask your administrator to name one under `ml.buckets` in cluster.yaml."
+        raise InfraError("--record needs a bucket, and this namespace has none", remedy=remedy)
+
+
 def _checks(file: str, folder: Path, words: Sequence[str], serving: Serving) -> dict[str, bytes]:
     """Returns the artifact with the requests of --check, if that is given."""
     if not file:
@@ -352,6 +388,7 @@ def _host_name(given: str, words: Sequence[str]) -> str:
 
 def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Options, *, is_model: bool) -> Serving:
     endpoint.check_max_replicas()
+    _check_takes_effect(session, name, endpoint)
     replicas, has_gpus = endpoint.value("replicas"), bool(options.limits().get("gpus"))
     own_protocol: Program = "grpc" if endpoint.grpc else "http"
     return Serving(
@@ -372,5 +409,8 @@ def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Op
         allows_different=endpoint.allow_different,
         keeps_options=endpoint.keep,
         repeats=endpoint.allow_repeat,
+        share=endpoint.share or USUAL_SHARE,
+        holds=endpoint.hold,
         options=lasting(endpoint, options),
+        recording=recording_of(lasting(endpoint, options)),
     )

@@ -17,7 +17,7 @@ from mlops_infra.client.serving.gateway import CONFIG_FILE, LUA_FILE, Program
 from mlops_infra.client.serving.kept_options import Earlier
 from mlops_infra.client.serving.language_models import is_language_model
 from mlops_infra.client.serving.served_model import MODEL_PORT
-from mlops_infra.client.serving.serving_objects import Serving, Version, rollout_of
+from mlops_infra.client.serving.serving_objects import Serving, Version, recording_of, rollout_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.guarantees import PERSON
@@ -124,6 +124,7 @@ def _serving(session: Session, deployment: Json) -> Serving:
         replaces=False,
         allows_slower=False,
         options=options,
+        recording=recording_of(options),
         has_engine_metrics=told.get("has_engine_metrics", False),
     )
 

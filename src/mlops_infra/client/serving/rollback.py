@@ -1,31 +1,35 @@
-"""`mlops rollback`: serves the other version that an endpoint keeps."""
+"""`mlops rollback`: serves another version that an endpoint keeps."""
 
 from __future__ import annotations
 
+import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.endpoints import (
     Endpoint,
     deployment_named,
-    endpoint_of,
-    kept_templates,
+    endpoint_named,
     releases_under_way,
     stop_releases,
 )
 from mlops_infra.client.serving.kept_options import Earlier
+from mlops_infra.client.serving.serving_objects import Serving
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper, is_recreating, is_rolled_out
+from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, THIRD, has_helper, is_recreating, is_rolled_out
 from mlops_infra.pod.contract.keys import DEFAULT_ENTRY, caller_of
 from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, changed_data, withdrawing, withdrawn_from
+from mlops_infra.pod.serving.probation import last_passed
+from mlops_infra.pod.serving.rejections import is_rejected
 from mlops_infra.pod.serving.switching import (
     INGRESS_DELAY,
     adjust,
     annotating,
     conclude,
     exclude_each_other,
+    kept_templates,
     previous_of,
     rescale,
     switch,
@@ -60,13 +64,16 @@ def roll_back(
         template = _template_of(deployment, target)
         if replaces := exclude_each_other(present, template):
             say(f"{name} will not answer between this version's end and the earlier one's start")
-        deployment = session.api("PATCH", path, switch(template, present, replaces=replaces))
+        steps = switch(template, present, replaces=replaces)
+        if (previous := previous_of(deployment)) and version_of(previous) != target:
+            steps.append(annotating(THIRD, json.dumps(previous)))
+        deployment = session.api("PATCH", path, steps)
     if is_recreating(deployment):
         adjust(session.api, deployment)
     else:
         rescale(session.api, deployment)
     deployment = deployment_named(session, name)
-    say(f"waiting until all replicas serve version {target} ({endpoint_of(session, deployment).serves})")
+    say(f"waiting until all replicas serve version {target} ({_serves(template)})")
     while not is_rolled_out(deployment):
         time.sleep(1)
         deployment = deployment_named(session, name)
@@ -75,7 +82,22 @@ def roll_back(
             raise InfraError(f"The earlier version of {name} did not become ready", remedy=f"mlops logs {name}")
     conclude(session.api, deployment)
     time.sleep(INGRESS_DELAY)  # Until then the withdrawn version may still get a request.
-    return endpoint_of(session, deployment)
+    return endpoint_named(session, name)
+
+
+def why_not_automatically(served: Earlier, new: Serving, values: Mapping[str, str]) -> str:
+    """Returns the harm of an automatic rollback from a new version, if it has any. `values` are its variables."""
+    if served.values.get("public") and not new.is_public:
+        return "let callers in without a key"
+    if any(values.get(name) != value for name, value in served.credentials().items()):
+        return "bring back a replaced secret"
+    if new.replaces:
+        return "pause the endpoint"
+    if new.allows_different or new.allows_slower or new.repeats:
+        return "undo an accepted change"
+    if served.values.get("record") and not new.recording:
+        return "record requests again"
+    return ""
 
 
 def _answering(session: Session, name: str) -> list[Content]:
@@ -108,19 +130,28 @@ def _check_changes(
 
 def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) -> str:
     """Returns the version that a rollback serves."""
-    present, previous = endpoint_of(session, deployment), previous_of(deployment)
-    under_way = [run.id for run in releases_under_way(session, present.name)]
-    if under_way and present.version not in under_way:
-        return present.version
-    if deployment["metadata"]["annotations"].get(ROLLED_BACK_TO) == present.version:
-        say(f"{present.name} was rolled back already")
+    name = deployment["metadata"]["labels"][ENDPOINT]
+    present = version_of(deployment["spec"]["template"])
+    previous = previous_of(deployment)
+    under_way = [run.id for run in releases_under_way(session, name)]
+    if under_way and present not in under_way:
+        return present
+    passed = last_passed(deployment, present)
+    has_other_passed = passed in map(version_of, kept_templates(deployment)[2:])
+    is_rolled_back = deployment["metadata"]["annotations"].get(ROLLED_BACK_TO) == present
+    if previous and has_other_passed and is_rejected(previous, deployment) and not is_rolled_back:
+        say(f"the previous version, {version_of(previous)}, has failed its probation")
+        return passed
+    if has_other_passed:
+        say(f"for the last version that has passed its probation: mlops rollback {name} --to {passed}")
+    if is_rolled_back:
+        say(f"{name} was rolled back already")
         if previous:
-            command = f"mlops rollback {present.name} --to {version_of(previous)}"
+            command = f"mlops rollback {name} --to {version_of(previous)}"
             say(f"to return to the version that the rollback has withdrawn ({_serves(previous)}): {command}")
-        return present.version
+        return present
     if not previous:
-        remedy = f"`mlops stop {present.name}` ends the endpoint."
-        raise InfraError(f"{present.name} has no earlier version", remedy=remedy)
+        raise InfraError(f"{name} has no earlier version", remedy=f"`mlops stop {name}` ends the endpoint.")
     return version_of(previous)
 
 

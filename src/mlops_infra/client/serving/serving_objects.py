@@ -6,18 +6,30 @@ import json
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from mlops_infra.client.base.run_options import ENDPOINT_DEFAULTS
 from mlops_infra.client.serving import gateway
 from mlops_infra.client.serving.gateway import Program
 from mlops_infra.client.serving.healing import leave_lost_nodes_early, program_probes
+from mlops_infra.client.serving.watcher_object import watcher_of
 from mlops_infra.common.image_name import pull_policy
 from mlops_infra.common.json_types import Json
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.contract.downloads import with_python_of
-from mlops_infra.pod.contract.endpoints import ENDPOINT, LONGEST_WAIT, PERMIT, PERMIT_VOLUME, ROLLING, SERVES, subdomain
+from mlops_infra.pod.contract.endpoints import (
+    ENDPOINT,
+    LONGEST_WAIT,
+    PERMIT,
+    PERMIT_VOLUME,
+    RECORD_DAYS,
+    ROLLING,
+    SERVES,
+    WATCHER_PERMIT,
+    subdomain,
+)
 from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT, OWN_LOGIN, SERVING_LOGIN, SHARED_CLAIM
-from mlops_infra.pod.contract.order import Gateway, Gpus, Rollout
+from mlops_infra.pod.contract.order import USUAL_SHARE, Gateway, Gpus, Rollout
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.jobs.folder_mounts import add_folders_to_replica
@@ -52,6 +64,20 @@ _GATEWAY_FILES, _SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/ml
 _PERMIT = "/etc/mlops/permit"
 
 
+@dataclass(frozen=True, slots=True)
+class Recording:
+    """The percentage of the requests that are recorded, and the days for which they are kept."""
+
+    share: int
+    days: int
+
+
+def recording_of(options: Json) -> Recording | None:
+    """`options` are those that `--keep` reuses."""
+    values = ENDPOINT_DEFAULTS | options
+    return Recording(values["record_share"], values["record_days"]) if values["record"] else None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Serving:
     """How a version is to be served. `trial` and the timeouts are seconds."""
@@ -76,6 +102,9 @@ class Serving:
     """Whether `--keep` is given."""
     repeats: str = ""
     """The version that `--allow-repeat` names."""
+    share: int = USUAL_SHARE
+    holds: bool = False
+    recording: Recording | None = None
     hang_timeout: int = LONGEST_WAIT
     usual_cpus: float = 0.25
     """What a replica reserves without --cpus."""
@@ -138,11 +167,14 @@ def rollout_of(version: Version) -> Rollout:
     lasting = _served(version, name, serving.replicas, {})
     lasting.append(manifest("HorizontalPodAutoscaler", name, own, spec=scaling))
     lasting.append(manifest("PodDisruptionBudget", name, own, spec=budget))
-    canary = _served(version, f"canary-{version.id}", 1, {"canary": "true", "canary-weight": "10"})
+    canary = _served(version, f"canary-{version.id}", 1, {"canary": "true", "canary-weight": str(serving.share)})
     return Rollout(
         serving=_by_kind(lasting),
         canary=_by_kind(canary),
+        watcher=watcher_of(serving.name, version.settings, has_records=bool(serving.recording)),
         trial=serving.trial,
+        share=serving.share,
+        holds=serving.holds,
         start_timeout=serving.start_timeout,
         replaces=serving.replaces,
         allows_slower=serving.allows_slower,
@@ -190,6 +222,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         sockets=_SOCKETS,
         keys="" if serving.is_public else _KEYS,
         permit=f"{_PERMIT}/digest",
+        watcher_permit=f"{_PERMIT}/watcher",
+        record_share=serving.recording.share if serving.recording else 0,
         example=(CODE / EXAMPLE_FILE).as_posix() if serving.program == "model" else "",
         has_data=bool(recipe.data),
         has_engine_metrics=serving.has_engine_metrics,
@@ -214,10 +248,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
     leave_lost_nodes_early(spec)
     if version.settings.endpoint_priority:
         spec["priorityClassName"] = version.settings.endpoint_priority
-    items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['mlops/{name}']"}} for name in files]
-    spec["volumes"].append({"name": "gateway", "downwardAPI": {"items": items}})
-    digest = {"path": "digest", "fieldRef": {"fieldPath": f"metadata.annotations['{PERMIT}']"}}
-    spec["volumes"].append({"name": PERMIT_VOLUME, "downwardAPI": {"items": [digest]}})
+    spec["volumes"].append(_volume_of_annotations("gateway", {name: f"mlops/{name}" for name in files}))
+    spec["volumes"].append(_volume_of_annotations(PERMIT_VOLUME, {"digest": PERMIT, "watcher": WATCHER_PERMIT}))
     spec["volumes"].append({"name": "sockets", "emptyDir": {"medium": "Memory"}})
     if told.keys:
         spec["volumes"].append({"name": "keys", "secret": {"secretName": f"serve-{serving.name}"}})
@@ -234,7 +266,17 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         "prometheus.io/port": str(METRICS_PORT),
         **{f"mlops/{name}": text for name, text in files.items()},
     }
+    if serving.recording:
+        template["metadata"]["annotations"][RECORD_DAYS] = str(serving.recording.days)
     return template
+
+
+def _volume_of_annotations(name: str, by_file: dict[str, str]) -> Json:
+    items = [
+        {"path": file, "fieldRef": {"fieldPath": f"metadata.annotations['{annotation}']"}}
+        for file, annotation in by_file.items()
+    ]
+    return {"name": name, "downwardAPI": {"items": items}}
 
 
 def _own_image(version: Version) -> str:

@@ -46,6 +46,14 @@ def content_type(method: str, body: object) -> str:
     return "application/json-patch+json" if isinstance(body, list) else "application/merge-patch+json"
 
 
+def unchanged_since(resource: Json) -> Json:
+    """Returns the step of a JSON patch that fails if somebody has changed the object's `spec` since it was read.
+
+    For a Deployment its annotations count too.
+    """
+    return {"op": "test", "path": "/metadata/generation", "value": resource["metadata"].get("generation")}
+
+
 def url_in_cluster() -> str:
     host = os.environ["KUBERNETES_SERVICE_HOST"]
     port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")

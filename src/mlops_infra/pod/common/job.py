@@ -161,6 +161,11 @@ class Job:
             if own and own["status"].get("phase") == "Pending":
                 self.api("DELETE", f"pods/{self.pod_name}")
 
+    def annotation(self, name: str) -> str:
+        """Returns one of the Job's annotations as it is now. A Job that has been deleted has none."""
+        job = self.api("GET", f"jobs/{self.name}")
+        return str(job["metadata"]["annotations"].get(name, "")) if job else ""
+
     def note_wait(self, reason: str | None) -> None:
         self.api("PATCH", f"jobs/{self.name}", {"metadata": {"annotations": {WAITS: reason}}})
 

@@ -10,6 +10,22 @@ SERVES = "mlops/serves"
 """The annotation of its pods with the model or the command."""
 PREVIOUS = "mlops/previous"
 """The annotation of its Deployment with the earlier pod template."""
+THIRD = "mlops/third"
+"""That with one more, which is kept because it is the last version that has passed its probation."""
+WATCHES = "mlops/watches"
+"""The label of an endpoint's watcher. Release 0.5 would take an object with ENDPOINT for one of a version."""
+HAS_RECORDS = "mlops/has-records"
+"""The annotation of a watcher that has to outlive its endpoint, until it has deleted the last record."""
+RECORD_DAYS = "mlops/record-days"
+"""The annotation of a replica that records, with the days for which its records are kept."""
+HELD_SHARE = "mlops/held-share"
+"""The annotation of a canary's Deployment that waits for a person's decision, with its percentage of the requests."""
+HELD = "held with"
+"""How the progress of its release begins meanwhile."""
+PROMOTED = "mlops/promoted"
+"""The annotation of a release's Job whose held version is to take over."""
+WATCHER_PERMIT = "mlops/watcher-permit"
+"""The annotation of a replica with the digest of what the watcher shows its helper."""
 PERMIT = "mlops/permit"
 """The annotation of a replica with the digest of what a release shows its helper."""
 PERMIT_VOLUME = "permit"
@@ -48,6 +64,15 @@ def why_unscheduled(pods: list[Json]) -> str:
             if condition.get("reason") == "Unschedulable":
                 return str(condition["message"])
     return ""
+
+
+def watcher_name(endpoint: str) -> str:
+    return f"mlops-watcher-{endpoint}"
+
+
+def records_folder(endpoint: str) -> str:
+    """Returns where an endpoint's records are in its team's bucket."""
+    return f"records/{endpoint}/"
 
 
 def subdomain(name: str, team: str) -> str:

@@ -51,6 +51,8 @@ ENDPOINT_KEY = "MLOPS_ENDPOINT_KEY"
 """The variable of a release with the default key, if it can ask the served version only through its gateway."""
 REPLAY_HEADER = "mlops-replay"
 """It tells the program that a request is a replay, and comes from no caller."""
+VERSION_HEADER = "mlops-version"
+REQUEST_ID_HEADER = "mlops-request-id"
 BATCH_HINT = "with --batch"
 """How the line in a replica's log begins that a release passes on."""
 

@@ -11,6 +11,8 @@ from mlops_infra.pod.contract.formats import FORMAT, known_fields, read_values
 from mlops_infra.pod.contract.names import RESULT, job_name_of
 from mlops_infra.pod.contract.recipe import Recipe, recipe_among
 
+USUAL_SHARE = 10
+
 
 @dataclass(frozen=True)
 class Identity:
@@ -81,8 +83,16 @@ class Rollout:
 
     serving: dict[str, dict[str, Any]]
     canary: dict[str, dict[str, Any]]
+    watcher: dict[str, Any] = field(default_factory=dict)
+    """The Deployment that counts the endpoint's requests, judges its probation and stores its records."""
     trial: int
     start_timeout: int
+    share: int = USUAL_SHARE
+    """The canary's percentage of the requests."""
+    holds: bool = False
+    """Whether the canary keeps them until a person decides."""
+    only_alerts: str = ""
+    """Why a failed probation must not roll back by itself, if it must not."""
     replaces: bool = False
     """Whether the old replicas end before the new ones start, without a canary."""
     allows_slower: bool = False
@@ -122,6 +132,10 @@ class Gateway(_OfOneRelease):
     """The folder with the Secret's files. A public endpoint has none."""
     permit: str = ""
     """The file with the digest of a release's permit."""
+    watcher_permit: str = ""
+    """That with the digest of the watcher's."""
+    record_share: int = 0
+    """The percentage of the requests that are recorded."""
     example: str = ""
     """The file in which an MLflow model may have its example."""
     has_data: bool = False

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS, SERVES
+from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS, SERVES, THIRD
 from mlops_infra.pod.contract.jobs import ID, SCHEDULE, exit_code_of, has_ended
 from mlops_infra.pod.contract.model_sources import names_in, runs_with_results_in
 from mlops_infra.pod.contract.names import NOTES_MAP, ORDER
@@ -151,7 +151,8 @@ def need_of_deployment(deployment: Mapping[str, Any]) -> Need:
     )
     template = deployment["spec"]["template"]
     previous = json.loads(metadata.get("annotations", {}).get(PREVIOUS) or "{}")
-    need = _with_named(need, [_program_of(template), _program_of(previous)])
+    third = json.loads(metadata.get("annotations", {}).get(THIRD) or "{}")
+    need = _with_named(need, [_program_of(template), _program_of(previous), _program_of(third)])
     # A first version belongs to its release's Job until its packages are stored.
     is_being_stored = any(owner["kind"] == "Job" for owner in metadata.get("ownerReferences", ()))
     if is_being_stored or not metadata["name"].startswith("serve-"):

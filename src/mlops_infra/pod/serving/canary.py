@@ -12,7 +12,7 @@ from functools import cached_property
 
 from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
 from mlops_infra.pod.serving.chance import Share, chance_of_durations, chance_of_share
-from mlops_infra.pod.serving.counts import GAVE_UP, PACE_TOKENS, Counts, quantile_of
+from mlops_infra.pod.serving.counts import GAVE_UP, PACE_TOKENS, Counts, count_from, quantile_of
 
 _ENOUGH = 50
 _WARM_UP = 10
@@ -25,6 +25,7 @@ _MORE_REFUSALS = 0.1
 _FAR_MORE = 0.5
 _SLOWER = 3
 _NOTICEABLE_MS = 100
+_MORE_SLOW_ONES = 0.1
 
 # The p-values that reject it. A trial is looked at every second, so ending it early needs a far smaller one.
 _EARLY = 0.00005
@@ -37,6 +38,9 @@ _UNSEEN_STREAM_ERRORS = Share(15, 100)
 """What is assumed of an old version whose gateway does not read streams."""
 _FEWEST_DURATIONS = 3
 _MANY_DURATIONS = 30
+_FEWEST_SLOW_ONES = 5
+_WARM_DURATIONS = 100
+"""Among so many, the first requests of replicas that have just started no longer matter."""
 
 
 @dataclass(frozen=True)
@@ -74,13 +78,18 @@ class Comparison:
 
     def slowness(self) -> str:
         """Returns how much slower the new version is; nothing if that is acceptable or unknown."""
-        found = self._slowness()
-        return found.text if found and found.chance <= found.limit else ""
+        return next((found.text for found in self._slownesses() if found.chance <= found.limit), "")
+
+    def clear_slowness(self) -> str:
+        """The same, for one of many looks at a version that is watched for long."""
+        if self.new.milliseconds.total() < _WARM_DURATIONS:
+            return ""
+        return next((found.text for found in self._slownesses() if found.chance <= _EARLY), "")
 
     def doubt(self) -> str:
         """Returns a way in which the new version looks worse, if more requests might show that to be chance."""
-        for found in (*self._faults(is_final=True), self._slowness()):
-            if found and found.chance > _EARLY:
+        for found in (*self._faults(is_final=True), *self._slownesses()):
+            if found.chance > _EARLY:
                 return found.text
         return ""
 
@@ -92,7 +101,7 @@ class Comparison:
         under_way = self.new.open_answers + self.new.waiting.total()
         if is_final and self.new.failed == self.new.accepted:
             under_way = self.new.open_answers + self.new.waiting_for(self.hang_seconds)
-        found = [self._refusals(under_way), self._failures(under_way), self._unmatched_stream_errors()]
+        found = [self._refusals(under_way), self._failures(under_way), self._unmatched_stream_errors(), self._silence()]
         if is_final:
             found.append(self._unfinished())
         return [difference for difference in found if difference]
@@ -137,6 +146,18 @@ class Comparison:
         text = f"{new.bad} of its {new.total} requests have failed as streams with an error event"
         return Difference(text, chance_of_share(new, _UNSEEN_STREAM_ERRORS), _limit_for(new))
 
+    def _silence(self) -> Difference | None:
+        new = self._silent_share(self.new)
+        text = f"{new.bad} of its {new.total} requests were streams that have fallen silent"
+        return self._higher_share(text, new, self._silent_share, _MORE_FAILURES) if self.new.has_read_silences else None
+
+    def _silent_share(self, counts: Counts) -> Share:
+        unfinished = _unfinished_share(counts)
+        if not counts.has_read_silences:
+            return unfinished
+        silent = counts.hung_streams + count_from(counts.silences, self.hang_seconds)
+        return Share(min(silent, unfinished.total), unfinished.total)
+
     def _unfinished(self) -> Difference | None:
         """A stream may begin with the status 200, and then hang."""
         if not self.old.accepted:
@@ -160,13 +181,17 @@ class Comparison:
             chance = min(chance, chance_of_share(new, earlier))
         return Difference(text, chance, _limit_for(new))
 
-    def _slowness(self) -> Difference | None:
+    def _slownesses(self) -> list[Difference]:
         if self.allows_slower:
-            return None
+            return []
         old = self.old if self.old.milliseconds.total() >= _FEWEST_DURATIONS else self.history
         if self.new.has_mostly_paces and old.has_mostly_paces:
-            return _slower(self.new.paces, old.paces, self.history.paces, f"ms for {PACE_TOKENS} tokens")
-        return _slower(self.new.milliseconds, old.milliseconds, self.history.milliseconds, "ms")
+            durations = (self.new.paces, old.paces, self.history.paces)
+            unit = f"ms for {PACE_TOKENS} tokens"
+        else:
+            durations = (self.new.milliseconds, old.milliseconds, self.history.milliseconds)
+            unit = "ms"
+        return [found for found in (_slower(*durations, unit), _slower_tail(*durations, unit)) if found]
 
 
 class Trial:
@@ -226,9 +251,32 @@ def _slower(new: Counter[int], old: Counter[int], history: Counter[int], unit: s
     old_median = quantile_of(old, 0.5)
     if new_median is None or old_median is None or new.total() < _FEWEST_DURATIONS:
         return None
-    if new_median <= max(_SLOWER * old_median, old_median + _NOTICEABLE_MS):
+    if new_median <= _tolerated(old_median):
         return None
     if old.total() < min(_MANY_DURATIONS, history.total()):
         old = history
     text = f"its median is {new_median} {unit}, and that of the old version {old_median} ms"
     return Difference(text, chance_of_durations(new, old))
+
+
+def _slower_tail(new: Counter[int], old: Counter[int], history: Counter[int], unit: str) -> Difference | None:
+    """A version may answer most requests as fast as the old one, and many far more slowly."""
+    if old.total() < min(_MANY_DURATIONS, history.total()):
+        old = history
+    usual = quantile_of(old, 0.9)
+    if usual is None:
+        return None
+    limit = _tolerated(usual)
+    slow = Share(count_from(new, limit + 1), new.total())
+    slow_before = Share(count_from(old, limit + 1), old.total())
+    if slow.bad < _FEWEST_SLOW_ONES or slow.fraction <= slow_before.fraction + _MORE_SLOW_ONES:
+        return None
+    text = (
+        f"{slow.bad} of its {slow.total} answers took over {limit} {unit}, and 90% of the old ones at most {usual} ms"
+    )
+    return Difference(text, chance_of_share(slow, slow_before))
+
+
+def _tolerated(milliseconds: int) -> int:
+    """Returns how long the new version may take where the old one takes so long."""
+    return max(_SLOWER * milliseconds, milliseconds + _NOTICEABLE_MS)

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from dataclasses import dataclass, field
+from collections.abc import Container
+from dataclasses import dataclass, field, replace
+
+from mlops_infra.common.json_types import Json
 
 GAVE_UP = 499
 """The status of a request whose caller has left before the end of its answer, as nginx has it."""
 PACE_TOKENS = 100
+SILENCE = 10
+"""A stream that its caller leaves after so many seconds without an event has hung."""
 
 
 @dataclass(frozen=True)
@@ -31,6 +36,12 @@ class Counts:
     """The streams with an error event. They are also among the statuses, as 500."""
     paces: Counter[int] = field(default_factory=Counter)
     """The milliseconds that the successful streams of a language model took for PACE_TOKENS tokens."""
+    silence_readers: int = 0
+    """The replicas whose gateway times the events of streams, and counts the fields below."""
+    hung_streams: int = 0
+    """The streams that their callers have left after SILENCE. They are also among `left_streams`."""
+    silences: Counter[int] = field(default_factory=Counter)
+    """The seconds for which open streams have had no event so far."""
 
     def __add__(self, other: Counts) -> Counts:
         return Counts(**{name: value + getattr(other, name) for name, value in vars(self).items()})
@@ -46,11 +57,27 @@ class Counts:
             stream_readers=self.stream_readers,
             failed_streams=max(self.failed_streams - earlier.failed_streams, 0),
             paces=self.paces - earlier.paces,
+            silence_readers=self.silence_readers,
+            hung_streams=max(self.hung_streams - earlier.hung_streams, 0),
+            silences=self.silences,
         )
+
+    @property
+    def ended(self) -> Counts:
+        """These counts without the requests that are under way."""
+        return replace(self, waiting=Counter(), open_answers=0, silences=Counter())
+
+    def without(self, statuses: Container[int]) -> Counts:
+        others = {status: count for status, count in self.statuses.items() if status not in statuses}
+        return replace(self, statuses=Counter(others))
 
     @property
     def has_read_streams(self) -> bool:
         return self.stream_readers == self.replicas
+
+    @property
+    def has_read_silences(self) -> bool:
+        return self.silence_readers == self.replicas
 
     @property
     def has_mostly_paces(self) -> bool:
@@ -72,7 +99,7 @@ class Counts:
 
     def waiting_for(self, seconds: float) -> int:
         """Returns the number of requests that have had no answer for at least so long."""
-        return sum(count for waited, count in self.waiting.items() if waited >= seconds)
+        return count_from(self.waiting, seconds)
 
     def quantile(self, share: float) -> int | None:
         """Returns the milliseconds within which this share of the successful requests has ended, if there are any."""
@@ -83,11 +110,25 @@ class Counts:
 
     @classmethod
     def from_json(cls, text: bytes) -> Counts:
+        return cls.of(json.loads(text))
+
+    @classmethod
+    def of(cls, fields: Json) -> Counts:
         """Passes over the fields of later releases."""
-        values = {name: value for name, value in json.loads(text).items() if name in vars(cls())}
-        for name in ("statuses", "milliseconds", "waiting", "paces"):
-            values[name] = Counter({int(key): count for key, count in values.get(name, {}).items()})
+        values = {name: value for name, value in fields.items() if name in vars(cls())}
+        for name in ("statuses", "milliseconds", "waiting", "paces", "silences"):
+            values[name] = counter_of(values.get(name, {}))
         return cls(**values)
+
+
+def counter_of(counts: Json) -> Counter[int]:
+    """Returns a counter that has come through JSON, whose keys are texts."""
+    return Counter({int(key): count for key, count in counts.items()})
+
+
+def count_from(durations: Counter[int], least: float) -> int:
+    """Returns how many of the durations are at least so long."""
+    return sum(count for duration, count in durations.items() if duration >= least)
 
 
 def quantile_of(durations: Counter[int], share: float) -> int | None:

@@ -10,7 +10,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.serving.content import REMEMBERED, Content, withdrawn_from
-from mlops_infra.pod.serving.switching import annotating
+from mlops_infra.pod.serving.switching import annotating, version_of
 
 ALLOW_DIFFERENT, ALLOW_SLOWER = "--allow-different", "--allow-slower"
 CORRECT_IT = "Correct it, and run `mlops serve` again."
@@ -44,6 +44,10 @@ class Rejection:
 def rejections_of(deployment: Json) -> list[Rejection]:
     noted = json.loads(deployment["metadata"].get("annotations", {}).get(_REJECTED, "[]"))
     return [Rejection(Content(**fields["content"]), fields["why"], fields["excuse"]) for fields in noted]
+
+
+def is_rejected(template: Json, deployment: Json) -> bool:
+    return any(rejection.content.version == version_of(template) for rejection in rejections_of(deployment))
 
 
 def remembering(rejections: Iterable[Rejection]) -> Json:

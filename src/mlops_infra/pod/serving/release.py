@@ -18,7 +18,7 @@ from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError, ignoring
-from mlops_infra.pod.contract.endpoints import PREVIOUS, is_rolled_out
+from mlops_infra.pod.contract.endpoints import is_rolled_out
 from mlops_infra.pod.contract.jobs import exit_code_of
 from mlops_infra.pod.contract.names import BATCH_HINT
 from mlops_infra.pod.contract.order import Rollout
@@ -26,6 +26,7 @@ from mlops_infra.pod.install.installation import Installed
 from mlops_infra.pod.serving.archives import COMPILED, pack
 from mlops_infra.pod.serving.content import CONTENT, DATA, Content, digest_of_values, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.counts import Counts
+from mlops_infra.pod.serving.kept_versions import DISPLACED, settle
 from mlops_infra.pod.serving.prefetch import prefer_nodes, prefetching
 from mlops_infra.pod.serving.rejections import CondemnedError, Rejection, rejections_of, remembering, why_not_again
 from mlops_infra.pod.serving.replay import Replay
@@ -39,18 +40,17 @@ from mlops_infra.pod.serving.switching import (
     adjust,
     annotating,
     conclude,
-    exclude_each_other,
     is_held_back,
     previous_of,
     route_only_to,
+    start_watcher,
     switch,
+    template_in,
     version_of,
 )
 from mlops_infra.pod.serving.watch import Watch
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
-_DISPLACED = "mlops/displaced"
-"""The annotation of a Deployment with the pod template of its third version, until a release has ended."""
 _GRACE_WHEN_REJECTED = 60
 _WAIT_FOR_IT = "Wait until `mlops ps` shows that it has ended, and run `mlops serve` again."
 
@@ -88,6 +88,9 @@ class Release:
         # Half a release must not be left unwatched.
         self.job.api.server.retry_seconds = 3600
         running = self._running()
+        if running:
+            # It has to know the served version's requests before that version ends.
+            start_watcher(self.job.api, self.rollout.watcher)
         if running is None or not self._has_this_version(running):
             if running and not self._is_worth_releasing(running):
                 self._forget(self.template)
@@ -107,7 +110,7 @@ class Release:
             if self._undo() and self.rollout.replaces:
                 self._wait_for_old_version()
             raise
-        self._keep_two_versions()
+        self._settle()
         for line in self.replicas.last_lines().decode(errors="replace").splitlines():
             if line.startswith(f"mlops: {BATCH_HINT}"):
                 self.log.say(line.removeprefix("mlops: "))
@@ -163,9 +166,6 @@ class Release:
             own = Rejection(Content.of(self.template).withdrawn_for(Content.of(served)), error.why, error.excuse)
             self.job.api("PATCH", self.path, [remembering([*rejections_of(deployment), own])])
 
-    def _repeats(self, withdrawn: Content, served: Content) -> bool:
-        return Content.of(self.template).repeats(withdrawn, served, keeps_options=self.rollout.keeps_options)
-
     def _is_intact(self, template: Json) -> bool:
         answers = ready_among(Replicas(self.job.api, self.name, version_of(template)).new()) > 0
         has_objects = all(self.job.api("GET", f"{kind}/{self.name}") for kind in self.serving)
@@ -177,26 +177,13 @@ class Release:
         present = self.waiting.when_possible(lambda: self.tracking.entries(folder))
         return all(posixpath.basename(notes[key]) in present for key in (STORED, STORED_ENVIRONMENT) if key in notes)
 
-    def _keep_two_versions(self) -> None:
-        """Deletes the oldest version; or the replaced one if it is equal, because that is no way back."""
-        own = Content.of(self.template)
-        deployment = self.job.api("GET", self.path)
-        replaced = previous_of(deployment)
-        if replaced is None:
-            return
-        dropped = _displaced_in(deployment)
-        withdrawn = [other for other in withdrawn_from(deployment) if not self._repeats(other, Content.of(replaced))]
-        rejections = [one for one in rejections_of(deployment) if not self._repeats(one.content, Content.of(replaced))]
-        steps = [withdrawing(withdrawn), remembering(rejections), annotating(_DISPLACED, "")]
-        is_equal = own.whole == Content.of(replaced).whole
-        if dropped and is_equal and version_of(dropped) not in {other.version for other in withdrawn}:
-            if self.rollout.replaces or exclude_each_other(replaced, dropped):
-                dropped["metadata"]["annotations"][REPLACED] = own.version
-            steps.append(annotating(PREVIOUS, json.dumps(dropped)))
-            dropped = replaced
-        self.job.api("PATCH", self.path, steps)
-        if dropped:
-            self._forget(dropped)
+    def _settle(self) -> None:
+        """Begins the probation, and deletes the versions that are no longer kept."""
+        steps, dropped = settle(self.job.api("GET", self.path), self.rollout, is_replayed=self.replay.has_passed)
+        if steps:
+            self.job.api("PATCH", self.path, steps)
+        for template in dropped:
+            self._forget(template)
 
     def _take_over(self, running: Json | None) -> None:
         history = Counts()
@@ -234,6 +221,7 @@ class Release:
             self.watch.judge(self.replicas, None, history, is_replayed=self.replay.has_passed)
         if not self._is_stored(deployment["spec"]["template"]):
             raise RunError("The new version's files were deleted during its release.", "Run `mlops serve` again.")
+        start_watcher(self.job.api, self.rollout.watcher)
         self._create(self.serving)
         for kind in ("ingresses", "horizontalpodautoscalers"):
             self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
@@ -309,7 +297,7 @@ class Release:
         deadline = self.serving["deployments"]["spec"]["progressDeadlineSeconds"]
         step = {"op": "add", "path": "/spec/progressDeadlineSeconds", "value": deadline}
         notes = [
-            annotating(_DISPLACED, json.dumps(previous_of(running))),
+            annotating(DISPLACED, json.dumps(previous_of(running))),
             withdrawing(withdrawn_from(running), version_of(old)),
         ]
         self.job.api("PATCH", self.path, [*switch(self.template, old, replaces=replaces), step, *notes])
@@ -322,8 +310,8 @@ class Release:
             if previous := previous_of(now):
                 if self.rollout.replaces:
                     self.replicas.end_new_ones(_GRACE_WHEN_REJECTED)
-                steps = switch(previous, _displaced_in(now), replaces=self.rollout.replaces)
-                adjust(api, api("PATCH", self.path, [*steps, annotating(_DISPLACED, "")]))
+                steps = switch(previous, template_in(now, DISPLACED), replaces=self.rollout.replaces)
+                adjust(api, api("PATCH", self.path, [*steps, annotating(DISPLACED, "")]))
             else:
                 for kind in self.serving:
                     api("DELETE", f"{kind}/{self.name}")
@@ -395,8 +383,11 @@ class Release:
             self.replay.judge(canary.new())
             history = self.replicas.counts()
             self._create(self.canary, ownerReferences=owner)
-            self.log.say(f"the canary gets a tenth of the requests, for up to {self.rollout.trial} s")
-            self.watch.judge(canary, self.replicas, history, is_replayed=self.replay.has_passed)
+            if self.rollout.holds:
+                self.watch.hold(canary, self.replicas, history)
+            else:
+                self.log.say(f"the canary gets {self.rollout.share}% of the requests, for up to {self.rollout.trial} s")
+                self.watch.judge(canary, self.replicas, history, is_replayed=self.replay.has_passed)
         except RunError:
             is_rejected = True
             raise
@@ -424,8 +415,3 @@ class Release:
 def _owning_job(deployment: Json) -> Json | None:
     owners: list[Json] = deployment["metadata"].get("ownerReferences", [])
     return next((owner for owner in owners if owner["kind"] == "Job"), None)
-
-
-def _displaced_in(deployment: Json) -> Json | None:
-    template: Json | None = json.loads(deployment["metadata"]["annotations"].get(_DISPLACED) or "null")
-    return template

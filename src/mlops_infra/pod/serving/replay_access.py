@@ -19,7 +19,8 @@ from mlops_infra.pod.contract.endpoints import PERMIT, knows_replay
 from mlops_infra.pod.contract.jobs import conditions
 from mlops_infra.pod.contract.names import ENDPOINT_KEY, GATEWAY_PORT, METRICS_PORT
 from mlops_infra.pod.serving.exchange import Answer, Request, send
-from mlops_infra.pod.serving.replay_pages import ADD, READ, SEND, digest_of_permit
+from mlops_infra.pod.serving.helper_server import digest_of_permit
+from mlops_infra.pod.serving.replay_pages import ADD, READ, SEND
 
 _Result = TypeVar("_Result")
 _LONGEST_WAIT_FOR_PERMIT = 100

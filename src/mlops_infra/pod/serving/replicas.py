@@ -89,6 +89,12 @@ def counts_of(pod: Json) -> Counts:
     return Counts.from_json(request("GET", f"{url}/counts"))
 
 
+def crashes_of(pod: Json) -> int:
+    """Returns how often a replica's program has been restarted alone. A reboot restarts all its containers."""
+    restarts = {status["name"]: status.get("restartCount", 0) for status in _statuses(pod)}
+    return max(int(restarts.get("program", 0) - restarts.get("helper", 0)), 0)
+
+
 def ready_among(pods: list[Json]) -> int:
     return sum("Ready" in conditions(pod) for pod in pods)
 

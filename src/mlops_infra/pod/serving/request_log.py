@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from threading import Lock
 
 from mlops_infra.pod.contract import keys
-from mlops_infra.pod.serving.counts import GAVE_UP, PACE_TOKENS, Counts
+from mlops_infra.pod.serving.counts import GAVE_UP, PACE_TOKENS, SILENCE, Counts
 
 FORMAT = (
     "%ST %Ta %ts %[var(txn.key)] %[var(txn.answered)] %[var(txn.stream)] %[var(txn.grpc)] "
-    "%[var(txn.error_event)] %[var(txn.tokens)]"
+    "%[var(txn.error_event)] %[var(txn.tokens)] %[date,sub(txn.last_event)] | %ID %HM %HPO"
 )
-"""HAProxy's format for the lines that `Ended` reads. It writes `-` for a variable that is not set."""
+"""HAProxy's format. `Ended` reads the part before the bar, which many lines share. An unset variable is `-`."""
+_REQUEST_FOLLOWS = b" | "
+SILENCES = "silences"
+"""HAProxy answers this command with the seconds since the last event of each open stream."""
+FAILED_REQUEST = "failed request"
+"""By these words `mlops logs` finds such a line in the helper's log."""
 _BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 120, "+Inf")
 _USUAL = (200, GAVE_UP, 500, 502, 503)
 _WEBSOCKET = 101
@@ -34,11 +39,12 @@ class Ended:
     is_failed_stream: bool
     tokens: int
     """The events in the stream of a language model, which sends about one for each token."""
+    is_hung_stream: bool = False
 
     @classmethod
     def of_line(cls, line: str) -> Ended:
         """Raises ValueError."""
-        sent, milliseconds, ending, key, answered, stream, grpc, error_event, tokens = line.split()
+        sent, milliseconds, ending, key, answered, stream, grpc, error_event, tokens, silence = line.split()
         status, is_stream = int(sent), stream == "1"
         # The first letter says who has broken it off: the client or the server, in lower case by a timeout.
         has_left, is_cut = ending[0] in "Cc", ending[0] in "Ss"
@@ -56,14 +62,27 @@ class Ended:
                 status = 502
             elif has_left and not is_stream:
                 status = GAVE_UP
+        is_left_stream = is_stream and has_left and status < 400
         return cls(
             status=status,
             milliseconds=max(int(milliseconds), 0),
             key=key.removeprefix("-"),
-            is_left_stream=is_stream and has_left and status < 400,
+            is_left_stream=is_left_stream,
             is_failed_stream=is_failed_stream,
             tokens=0 if tokens == "-" else int(tokens),
+            is_hung_stream=is_left_stream and silence != "-" and int(silence) >= SILENCE,
         )
+
+    @property
+    def has_failed(self) -> bool:
+        return self.status >= 400 or self.is_hung_stream
+
+    def log_line(self, request: bytes) -> str:
+        """Returns the line for `mlops logs`. `request` has its id, its method, and its path without the query."""
+        id_, _, asked = request.decode("ascii", errors="replace").partition(" ")
+        outcome = "a stream that has fallen silent" if self.is_hung_stream else f"status {self.status}"
+        caller = f", caller {keys.caller_of(self.key)}" if self.key else ""
+        return f"{FAILED_REQUEST} {id_}: {outcome} after {self.milliseconds} ms{caller}: {asked}"
 
 
 def _rounded(milliseconds: float) -> int:
@@ -80,6 +99,7 @@ class RequestLog:
         self._durations, self._successes = Counter[int](), Counter[int]()
         self._milliseconds = self._left_streams = 0
         self._failed_streams = 0
+        self._hung_streams = 0
         self._paces = Counter[int]()
 
     def expect(self, entries: Iterable[str]) -> None:
@@ -87,6 +107,24 @@ class RequestLog:
         with self._lock:
             for entry in entries:
                 self._statuses.update({(entry, status): 0 for status in _USUAL})
+
+    def add_lines(self, lines: Iterable[bytes]) -> list[str]:
+        """Counts these lines of HAProxy's log, and returns what has to be said about them."""
+        by_outcome = defaultdict[bytes, list[bytes]](list)
+        for line in lines:
+            outcome, _, request = line.partition(_REQUEST_FOLLOWS)
+            by_outcome[outcome].append(request)
+        notices = []
+        for outcome, requests in by_outcome.items():
+            try:
+                ended = Ended.of_line(outcome.decode())
+            except ValueError:
+                notices.append(f"not counted: {outcome!r}")
+                continue
+            self.add(ended, len(requests))
+            if ended.has_failed:
+                notices += map(ended.log_line, requests)
+        return notices
 
     def add(self, request: Ended, count: int) -> None:
         with self._lock:
@@ -101,6 +139,8 @@ class RequestLog:
                 self._failed_streams += count
             elif request.is_left_stream:
                 self._left_streams += count
+                if request.is_hung_stream:
+                    self._hung_streams += count
             elif request.status < 400:
                 self._successes[duration] += count
                 if request.tokens:
@@ -119,6 +159,8 @@ class RequestLog:
                 stream_readers=1,
                 failed_streams=self._failed_streams,
                 paces=self._paces.copy(),
+                silence_readers=1,
+                hung_streams=self._hung_streams,
             )
 
     def samples(self, labels: str) -> dict[str, float]:

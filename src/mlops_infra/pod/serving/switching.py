@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.contract.endpoints import PREVIOUS, RECREATE, ROLLING, is_recreating
+from mlops_infra.pod.contract.endpoints import PREVIOUS, RECREATE, ROLLING, THIRD, is_recreating
 
 VERSION = "mlops/version"
 """The label of a version's pods."""
@@ -31,8 +31,18 @@ def version_of(template: Json) -> str:
 
 def previous_of(deployment: Json) -> Json | None:
     """Returns the pod template of the other version that the endpoint keeps."""
-    text = deployment["metadata"].get("annotations", {}).get(PREVIOUS)
+    return template_in(deployment, PREVIOUS)
+
+
+def template_in(deployment: Json, annotation: str) -> Json | None:
+    text = deployment["metadata"].get("annotations", {}).get(annotation)
     return json.loads(text) if text else None
+
+
+def kept_templates(deployment: Json) -> list[Json]:
+    """Returns the pod templates of the versions that an endpoint keeps. The first is served."""
+    templates = (deployment["spec"]["template"], previous_of(deployment), template_in(deployment, THIRD))
+    return list(filter(None, templates))
 
 
 def exclude_each_other(first: Json, second: Json) -> bool:
@@ -44,6 +54,13 @@ def exclude_each_other(first: Json, second: Json) -> bool:
 def annotating(name: str, value: str) -> Json:
     """Returns the step of a JSON patch that sets an annotation."""
     return {"op": "add", "path": f"/metadata/annotations/{name.replace('/', '~1')}", "value": value}
+
+
+def start_watcher(api: Callable[..., Any], watcher: Json) -> None:
+    """Creates an endpoint's watcher, or gives the existing one this pod template. What that has counted stays."""
+    path = f"deployments/{watcher['metadata']['name']}"
+    if api("PATCH", path, {"metadata": watcher["metadata"], "spec": watcher["spec"]}) is None:
+        api("POST", "deployments", watcher)
 
 
 def switch(template: Json, previous: Json | None, *, replaces: bool) -> list[Json]:

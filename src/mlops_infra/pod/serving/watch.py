@@ -7,8 +7,16 @@ from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.contract.endpoints import LONGEST_WAIT, is_rolled_out, why_unscheduled
-from mlops_infra.pod.contract.jobs import conditions
+from mlops_infra.pod.contract.endpoints import (
+    ENDPOINT,
+    HELD,
+    HELD_SHARE,
+    LONGEST_WAIT,
+    PROMOTED,
+    is_rolled_out,
+    why_unscheduled,
+)
+from mlops_infra.pod.contract.jobs import PROGRESS, conditions
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.serving.archives import IS_DAMAGED
 from mlops_infra.pod.serving.canary import Comparison, Trial
@@ -17,10 +25,11 @@ from mlops_infra.pod.serving.first_request import why_unanswered
 from mlops_infra.pod.serving.prefetch import has_fetched
 from mlops_infra.pod.serving.rejections import ALLOW_SLOWER, CORRECT_IT, CondemnedError
 from mlops_infra.pod.serving.replicas import Replicas, last_error_in, progress_of, ready_among, why_broken
-from mlops_infra.pod.serving.switching import STORED_ENVIRONMENT
+from mlops_infra.pod.serving.switching import INGRESS_DELAY, STORED_ENVIRONMENT
 
 _SAY_EVERY = 45
-_UNTESTED = "Call it afterwards; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
+_UNTESTED = "Its probation will judge it by its next callers."
+_IF_EXPECTED = f"If that is expected, add {ALLOW_SLOWER}."
 
 
 class Watch:
@@ -51,23 +60,13 @@ class Watch:
         """Raises RunError if the new replicas do worse than the old ones, or than their history if they are gone."""
         trial = Trial(self.rollout.trial)
         for seconds in self.job.every(1):
-            pods = new.new()
-            self._refuse_if(new, why_broken(pods, may_end=True))
-            counts = new.counts()
-            if counts.statuses.total():
-                self._condemn_if(new, why_broken(pods))
-            self._refuse_if(new, why_broken(pods))
-            comparison = Comparison(
-                new=counts,
-                old=old.counts().since(history) if old else history,
-                history=history,
-                allows_slower=self.rollout.allows_slower,
-            )
+            comparison = self._compare(new, old, history)
+            counts = comparison.new
             is_final = trial.is_over(comparison, seconds)
             self._condemn_if(new, comparison.fault(is_final=is_final))
             if is_final:
                 self._refuse_if(new, "" if ready_among(new.new()) else "it is not ready any more")
-                self._condemn_if(new, comparison.slowness(), f"If that is expected, add {ALLOW_SLOWER}.", ALLOW_SLOWER)
+                self._condemn_if(new, comparison.slowness(), _IF_EXPECTED, ALLOW_SLOWER)
                 who = "the canary" if old else "the new version"
                 if doubt := comparison.doubt():
                     self.log.say(f"warning: {who} takes over, because this may be chance: {doubt}. {_UNTESTED}")
@@ -82,6 +81,42 @@ class Watch:
                 return
             if trial.overtime(seconds) > 60 and not counts.replicas:
                 self._refuse_if(new, "its metrics cannot be read")
+
+    def hold(self, canary: Replicas, old: Replicas, history: Counts) -> None:
+        """Returns when a person has promoted the canary. Raises RunError if it clearly fails before that."""
+        api = self.job.api
+        endpoint = self.template["metadata"]["labels"][ENDPOINT]
+        share = self.rollout.share
+        self.job.sleep(INGRESS_DELAY)
+        api("PATCH", f"deployments/{canary.name}", {"metadata": {"annotations": {HELD_SHARE: str(share)}}})
+        progress = f"{HELD} {share}% of the requests, until `mlops promote {endpoint}` or `mlops rollback {endpoint}`"
+        # An earlier pod of this release may have held it, and somebody may have decided since.
+        if not self.job.annotation(PROMOTED):
+            self.log.say(f"the canary is {progress}")
+            self.job.sleep(1)  # `mlops serve` shows that line before it ends.
+            api("PATCH", f"jobs/{self.job.name}", {"metadata": {"annotations": {PROGRESS: progress}}})
+        for _ in self.job.every(2):
+            if person := self.job.annotation(PROMOTED):
+                self.log.say(f"{person} has promoted the canary, and it takes over")
+                return
+            comparison = self._compare(canary, old, history)
+            self._condemn_if(canary, comparison.fault(is_final=False))
+            self._condemn_if(canary, comparison.clear_slowness(), _IF_EXPECTED, ALLOW_SLOWER)
+
+    def _compare(self, new: Replicas, old: Replicas | None, history: Counts) -> Comparison:
+        """Raises RunError if a new replica has ended."""
+        pods = new.new()
+        self._refuse_if(new, why_broken(pods, may_end=True))
+        counts = new.counts()
+        if counts.statuses.total():
+            self._condemn_if(new, why_broken(pods))
+        self._refuse_if(new, why_broken(pods))
+        return Comparison(
+            new=counts,
+            old=old.counts().since(history) if old else history,
+            history=history,
+            allows_slower=self.rollout.allows_slower,
+        )
 
     def wait_until_ready(self, replicas: Replicas) -> Json:
         """Returns the Deployment when all its replicas are ready. Each of them has the whole time to start."""

@@ -31,6 +31,14 @@ groups:
           summary: "Requests to {{ $labels.endpoint }} fail"
           description: "More than 5% of the requests to the endpoint {{ $labels.endpoint }} get a server error, or no answer in time."
           runbook: "`mlops logs {{ $labels.endpoint }}` shows why; `mlops rollback {{ $labels.endpoint }}` serves the previous version."
+      - alert: MlProbationFailed
+        # A watcher reports it while the version serves, and for an hour after its rollback.
+        expr: max by (namespace, endpoint, version, state) (mlops_endpoint_probation_failed)
+        labels: {severity: warning}
+        annotations:
+          summary: "The version {{ $labels.version }} of {{ $labels.endpoint }} has failed its probation"
+          description: "Its callers fare worse than with the version before it. Its state is: {{ $labels.state }}."
+          runbook: "`mlops ps` says why. If it still serves, run `mlops rollback {{ $labels.endpoint }}`, or accept it with `mlops promote {{ $labels.endpoint }} --end-probation`."
       - alert: MlRunFailed
         # Its Job stays for a day, and the alert for an hour.
         expr: >-

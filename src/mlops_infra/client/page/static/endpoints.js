@@ -1,8 +1,13 @@
 // The endpoints, each with its versions and replicas.
 
 import { h } from "./dom.js";
+import * as format from "./format.js";
+import { plot } from "./plot.js";
 import { use } from "./store.js";
 import { badge, empty, heading, notice, runLink, shown, table, time } from "./widgets.js";
+
+const FIGURES = { requests: "Requests", refused: "4xx", failed: "5xx", p95_ms: "95% within (ms)" };
+const KEPT = ["Current", "Previous", "Older"];
 
 export function endpointsView() {
   const releases = (use("runs").data?.runs ?? []).filter((run) => run.endpoint);
@@ -19,13 +24,23 @@ function panel(endpoint) {
   let tone = "good";
   if (endpoint.ready < endpoint.replicas) tone = endpoint.ready ? "warn" : "bad";
   const versions = endpoint.versions.map(({ id, serves }, index) =>
-    h("li", h("span.muted", index ? "Previous" : "Current"), runLink(id), h("span.command", { title: serves }, serves)));
+    h("li", h("span.muted", KEPT[index]), runLink(id), h("span.command", { title: serves }, serves)));
   return h("section.panel.endpoint", { "aria-label": endpoint.name, "data-key": endpoint.name },
     h("header", h("h2", endpoint.name), h("span.badge", { class: tone }, `${endpoint.ready} of ${endpoint.replicas} ready`),
       h("span.url.mono", endpoint.url)),
     endpoint.reason && notice("warn", null, endpoint.reason),
+    endpoint.notices.map((text) => notice(isFailure(endpoint.probation, text) ? "warn" : "info", null, text)),
     endpoint.is_outdated && notice("info", null, `It runs the programs of an older release: \`mlops renew ${endpoint.name}\``),
     h("ul.versions", { "aria-label": "Versions" }, versions),
+    endpoint.traffic && table(`traffic-${endpoint.name}`, [
+      { title: "Last hour", class: "wide lead mono", cell: (traffic) => traffic.version },
+      { title: "Requests", class: "number", cell: (traffic) => traffic.requests },
+      { title: "4xx", class: "number", cell: (traffic) => traffic.refused },
+      { title: "5xx", class: "number", cell: (traffic) => traffic.failed },
+      { title: "Median", class: "number", cell: (traffic) => milliseconds(traffic.p50_ms) },
+      { title: "95% within", class: "number", cell: (traffic) => milliseconds(traffic.p95_ms) },
+    ], endpoint.traffic, { key: (traffic) => traffic.version }),
+    Object.entries(endpoint.history).toReversed().map(([version, slots]) => plots(endpoint.name, version, slots)),
     endpoint.pods.length > 0 && table(`replicas-${endpoint.name}`, [
       { title: "Replica", class: "wide lead mono", cell: (pod) => pod.name },
       { title: "State", cell: (pod) => badge(pod.state) },
@@ -34,4 +49,22 @@ function panel(endpoint) {
       { title: "Restarts", class: "number", cell: (pod) => pod.restarts },
       { title: "Created", cell: (pod) => pod.created && time(pod.created) },
     ], endpoint.pods, { key: (pod) => pod.name }));
+}
+
+function isFailure(probation, text) {
+  return probation?.reason === text && ["failed", "rolled back"].includes(probation.state);
+}
+
+function milliseconds(value) {
+  return value === null ? "" : `${format.number(value)} ms`;
+}
+
+// Each point stands for five minutes.
+function plots(name, version, slots) {
+  return h("div.plots.traffic", Object.entries(FIGURES).map(([field, title]) => {
+    const points = slots.map((slot) => [0, slot.time, slot[field] ?? NaN]);
+    return h("figure", { "aria-label": `${title} of ${version}` },
+      h("figcaption", h("span", title, h("span.muted", ` of ${version}, in 5 minutes`))),
+      plot(`${name} ${version} ${field}`, title, points, true));
+  }));
 }
