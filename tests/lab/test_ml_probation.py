@@ -96,7 +96,8 @@ def test_a_version_that_fails_on_a_rare_request_is_rolled_back_and_stays_withdra
     calls(shop, 40)
     calls(shop, 15, "student")
     wait_for(lambda: listed(shop)["version"] == good, 90, 2)
-    assert "16 of its" in listed(shop)["probation"]["reason"] and "was rolled back" in shop("ps").stdout
+    assert "requests have failed" in listed(shop)["probation"]["reason"]
+    wait_for(lambda: "was rolled back" in shop("ps").stdout, 90, 2)
     wait_for(lambda: {answer[:2] for answer in calls(shop, 5, "student")} == {("200", good)}, 90, 2)
     wait_for(lambda: counted(shop).get(bad, (0, 0))[1] >= 16, 60, 2)
     assert "which was rolled back" in release(shop, "student", rc=1)["reason"]

@@ -204,7 +204,8 @@ def test_the_log_can_be_cut_and_followed(ada):
         try:
             assert all(follower.stdout.readline().startswith("[serve-shop-") for _ in range(2))
             ada.call("shop", "/wait?id=later --max-time 1")
-            assert follower.stdout.readline().endswith("] a caller has left later\n")
+            lines = follower.stdout.readline() + follower.stdout.readline()
+            assert "] a caller has left later\n" in lines and "status 499" in lines
         finally:
             follower.send_signal(signal.SIGINT)
 

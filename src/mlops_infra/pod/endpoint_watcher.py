@@ -14,7 +14,7 @@ from datetime import datetime
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.background import repeat_in_background
-from mlops_infra.pod.common.metrics import MetricsServer, as_text
+from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text
 from mlops_infra.pod.common.s3 import Bucket
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.text import say
@@ -34,6 +34,7 @@ from mlops_infra.pod.serving.traffic import HOUR, SLOT, TRAFFIC, Ledger
 _PAUSE = 5
 """Less than the time for which a replica that ends can still be asked."""
 _PUBLISHED_EVERY = 14
+_LONGEST_BLINDNESS = 60
 
 
 class Watcher:
@@ -45,6 +46,7 @@ class Watcher:
         self._path = f"deployments/{watcher_name(endpoint)}"
         self._published = self._own_annotations().get(TRAFFIC, "")
         self._publish_after = 0.0
+        self._last_look: float | None = None
         self._ledger = Ledger(self._published)
         self._officer = ProbationOfficer(api, endpoint, self._ledger, say)
         self._records = RecordStore(api, bucket, endpoint)
@@ -59,7 +61,7 @@ class Watcher:
         pods = self._api("GET", "pods", labelSelector=f"{ENDPOINT}={self._endpoint},{VERSION}")["items"]
         self._replicas = [pod for pod in pods if pod["status"].get("phase") == "Running"]
         self._is_endpoint_gone = deployment is None and not pods
-        under_way = self._count(now)
+        self._count(now)
         needed = {version_of(pod) for pod in pods}
         if deployment:
             needed |= set(map(version_of, kept_templates(deployment)))
@@ -67,9 +69,16 @@ class Watcher:
                 needed.add(probation.against)
         self._ledger.keep_only({pod["metadata"]["name"] for pod in pods}, needed, now)
         self.metrics = _metrics_of(deployment, now) if deployment else {}
-        self._publish(now)
         if deployment:
-            self._officer.look(deployment, under_way.get(version_of(deployment["spec"]["template"]), Counts()), now)
+            self._officer.look(deployment, now)
+        self._publish(now)
+        self._last_look = time.monotonic()
+
+    def page_at(self, _path: str) -> str:
+        """Returns the metrics. Raises UnavailableError while its looks fail, which makes the pod unready."""
+        if self._last_look is None or time.monotonic() - self._last_look > _LONGEST_BLINDNESS:
+            raise UnavailableError("It cannot look at the endpoint. Its log says why.")
+        return as_text(self.metrics, "mlops_endpoint_")
 
     def keep_records(self, now: float) -> None:
         """Stores new records and deletes expired ones. After the endpoint and the last record, the watcher goes too."""
@@ -84,11 +93,9 @@ class Watcher:
         for outcome in stored:
             outcome.result()
 
-    def _count(self, now: float) -> dict[str, Counts]:
-        """Adds the ended requests to the ledger, and returns those under way by version."""
+    def _count(self, now: float) -> None:
         with ThreadPoolExecutor(16) as pool:
             looks = list(pool.map(_counts_if_reachable, self._replicas))
-        under_way: dict[str, Counts] = {}
         self._ledger.unread = []
         for pod, counts in zip(self._replicas, looks, strict=True):
             name = pod["metadata"]["name"]
@@ -98,10 +105,8 @@ class Watcher:
             if counts:
                 created = datetime.strptime(pod["status"]["startTime"], "%Y-%m-%dT%H:%M:%S%z").timestamp()
                 self._ledger.add_look(name, version, counts, now, is_young=now - created < SLOT)
-                under_way[version] = under_way.get(version, Counts()) + counts.since(counts)
             elif "Ready" in conditions(pod) and not is_leaving(pod):
                 self._ledger.unread.append(name)
-        return under_way
 
     def _publish(self, now: float) -> None:
         text = self._ledger.to_json()
@@ -126,9 +131,9 @@ def _metrics_of(deployment: Json, now: float) -> dict[str, float]:
     """Returns the metric of the alert: while a failed version serves, and for an hour after its rollback."""
     template = deployment["spec"]["template"]
     probation = probation_of(deployment)
-    if probation is None:
+    if probation is None or probation.serving != version_of(template):
         return {}
-    still_serves = probation.state == "failed" and probation.version == version_of(template)
+    still_serves = probation.state in ("failed", "rolling back")
     if not still_serves and not (probation.state == "rolled back" and now < probation.decided + HOUR):
         return {}
     labels = f'endpoint="{template["metadata"]["labels"][ENDPOINT]}",version="{probation.version}"'
@@ -143,7 +148,7 @@ def main(endpoint: str) -> None:
     api.server.retry_seconds = 0
     repeat_in_background(lambda: watcher.look(time.time()), say, seconds=_PAUSE, seconds_after_failure=_PAUSE)
     repeat_in_background(lambda: watcher.keep_records(time.time()), say, seconds=2, seconds_after_failure=_PAUSE)
-    MetricsServer(METRICS_PORT, lambda _: as_text(watcher.metrics, "mlops_endpoint_")).serve_forever()
+    MetricsServer(METRICS_PORT, watcher.page_at).serve_forever()
 
 
 if __name__ == "__main__":

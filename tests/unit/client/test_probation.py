@@ -13,6 +13,7 @@ from mlops_infra.client.main import run as mlops
 from mlops_infra.client.page.endpoints import describe_endpoints
 from mlops_infra.pod import endpoint_watcher
 from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.common.metrics import UnavailableError
 from mlops_infra.pod.common.web import unavailable
 from mlops_infra.pod.contract.store_needs import need_of_deployment
 from mlops_infra.pod.serving import replicas, watch
@@ -35,7 +36,8 @@ class Callers:
 
     def _counts(self, pod):
         statuses = self.statuses.get(pod["metadata"]["labels"]["mlops/version"], Counter())
-        return Counts(statuses.copy(), +Counter({9: statuses[200]}), replicas=1)
+        idle_streams = {"open_answers": 3, "silences": Counter({500: 3}), "silence_readers": 1}
+        return Counts(statuses.copy(), +Counter({9: statuses[200]}), replicas=1, **idle_streams)
 
     def get(self, statuses=(), *, after=60):
         kubernetes = self.platform.kubernetes
@@ -68,7 +70,7 @@ def release(platform, client, endpoint=SHOP, **options):
     return client.wait(run)
 
 
-def test_a_version_that_fails_after_its_takeover_is_rolled_back_and_remembered(platform, client, callers):
+def test_a_version_that_fails_after_its_takeover_is_rolled_back_and_remembered(platform, client, callers, monkeypatch):
     good = release(platform, client)
     callers.get({200: 100})
     bad = release(platform, client, env={"A": "1"})
@@ -76,9 +78,15 @@ def test_a_version_that_fails_after_its_takeover_is_rolled_back_and_remembered(p
     callers.get({200: 4, 500: 1})
     callers.watcher = None
     callers.get({200: 38, 500: 15})
+    platform.kubernetes[DEPLOYMENT]["status"]["updatedReplicas"] = 0
+    with monkeypatch.context() as without_room:
+        without_room.setattr(platform.kubernetes, "_control", lambda _: None)
+        callers.get(after=DAY)
+        assert "serves until the rollback ends" in client.endpoint("shop").probation.reason and callers.watcher.metrics
+    callers.get()
     served = client.endpoint("shop")
     assert (served.version, served.probation.state, served.probation.version) == (good.id, "rolled back", bad.id)
-    assert "16 of its 58 requests have failed" in served.probation.reason
+    assert "16 of its 61 requests have failed" in served.probation.reason
     callers.get()
     assert callers.watcher.metrics == {f'probation_failed{{endpoint="shop",version="{bad.id}",state="rolled back"}}': 1}
     assert f"version {bad.id} again, which was rolled back" in release(platform, client, env={"A": "1"}).reason
@@ -118,7 +126,7 @@ def test_where_a_rollback_would_do_harm_it_only_alerts(platform, client, callers
     [
         (SHOP, {404: 19}, "running"),
         (SHOP, {401: 900}, "running"),
-        (SHOP, {400: 20}, "rolled back"),
+        (SHOP, {400: 20}, "rolling back"),
         (replace(SHOP, public=True), {400: 900}, "running"),
     ],
 )
@@ -131,7 +139,7 @@ def test_typing_errors_and_strangers_roll_nothing_back(platform, client, callers
 
 def test_a_version_that_keeps_crashing_is_rolled_back(platform, client, callers):
     good, _ = released(platform, client), released(platform, client)
-    for program, helper, state in ((5, 5, "running"), (8, 5, "rolled back")):
+    for program, helper, state in ((5, 5, "running"), (8, 5, "rolling back")):
         restarts = [{"name": "program", "restartCount": program}, {"name": "helper", "restartCount": helper}]
         platform.kubernetes["pods/serve-shop"]["status"]["containerStatuses"] = restarts
         callers.watcher = None
@@ -155,7 +163,7 @@ def test_the_last_version_that_has_passed_stays_within_reach(platform, client, c
     released(platform, client)
     passed = released(platform, client)
     callers.get({200: ENOUGH})
-    callers.get(after=700)
+    callers.get(after=800)
     assert client.endpoint("shop").probation.state == "passed"
     unproven = released(platform, client)
     callers.get({200: 3}, after=LONGEST)
@@ -171,6 +179,34 @@ def test_the_last_version_that_has_passed_stays_within_reach(platform, client, c
     assert archives(platform) == sorted([passed.id, newest.id])
     client.remove("shop")
     assert archives(platform) == [] and WATCHER not in platform.kubernetes
+
+
+def test_a_restart_does_not_compare_a_version_with_itself(platform, client, callers):
+    good = release(platform, client)
+    callers.get({200: 100})
+    bad = release(platform, client, env={"A": "1"})
+    callers.get({200: 3, 500: 1})
+    release(platform, client, replace(SHOP, allow_repeat=bad.id), env={"A": "1"})
+    callers.get({200: 42, 500: 16})
+    assert client.endpoint("shop").version == good.id
+
+
+def test_the_rollback_of_a_canary_does_not_use_up_that_of_a_failed_version(platform, client, callers):
+    good = released(platform, client)
+    bad = released(platform, client, replace(SHOP, allow_slower=True))
+    serve(client)
+    assert client.rollback("shop").version == bad.id
+    callers.get({500: 9})
+    assert client.rollback("shop").version == client.rollback("shop").version == good.id
+
+
+def test_a_watcher_that_cannot_look_is_not_ready(platform, client, callers, monkeypatch):
+    released(platform, client)
+    callers.get()
+    assert callers.watcher.page_at("/metrics") == ""
+    monkeypatch.setattr(time, "monotonic", lambda real=time.monotonic: real() + 61)
+    with pytest.raises(UnavailableError):
+        callers.watcher.page_at("/metrics")
 
 
 def test_a_rollback_passes_over_a_version_that_has_failed(platform, client, callers):
@@ -290,6 +326,7 @@ def test_the_watcher_of_records_outlives_its_endpoint(platform, client):
     released(platform, client, replace(SHOP, keep=True, record_share=5))
     assert "5% of the requests are recorded in s3://datasets/records/shop/ for 7 days" in str(client.said)
     released(platform, client, replace(SHOP, keep=True, record=False))
+    assert released(platform, client, replace(SHOP, keep=True)).state == "finished"
     assert "lua.record" not in json.dumps(platform.kubernetes[DEPLOYMENT]["spec"])
     client.remove("shop")
     assert WATCHER in platform.kubernetes and "stay until they expire" in client.said[-1]

@@ -4,9 +4,12 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from test_canary_trials import EARLIER_REQUESTS, SECONDS, Replica, Version
+from test_canary_trials import EARLIER_REQUESTS, SECONDS, STREAMED, Replica, Version
 
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
+from mlops_infra.pod.serving.counts import GAVE_UP
 from mlops_infra.pod.serving.probation import LONGEST, Judge, Probation
+from mlops_infra.pod.serving.request_log import Ended
 
 PROBATION = Probation(version="new", against="old", last_passed="old", until=LONGEST, judges_refusals=True)
 BAD = {
@@ -21,11 +24,23 @@ BAD = {
 PER_MINUTE = (1, 1000)
 
 
+class GivenUp(Replica):
+    """The ingress controller ends the requests that hang."""
+
+    def next_request(self):
+        seconds, logged = super().next_request()
+        if logged:
+            return seconds, logged
+        if self.version.kind in STREAMED:
+            return LONGEST_WAIT, Ended(200, LONGEST_WAIT * 1000, "", True, False, 0, True)
+        return LONGEST_WAIT, Ended(GAVE_UP, LONGEST_WAIT * 1000, "", False, False, 0)
+
+
 def outcome(old_version, new_version, per_minute, random):
     """Returns the last state, and the requests until then. It skips looks that would see nothing new."""
     per_second = per_minute / 60
     old = Replica(old_version, per_second, random, start=-40 - EARLIER_REQUESTS / per_second).counts_at(0).ended
-    new = Replica(new_version, per_second, random)
+    new = GivenUp(new_version, per_second, random)
     judge = Judge(PROBATION)
     now = 0
     while True:
@@ -41,7 +56,7 @@ def failures_of_100(old, new, per_minute):
     return sum(outcome(old, new, per_minute, random)[0] == "failed" for _ in range(100))
 
 
-@pytest.mark.parametrize("per_minute", PER_MINUTE)
+@pytest.mark.parametrize("per_minute", [1, pytest.param(1000, marks=pytest.mark.long)])
 @pytest.mark.parametrize("name", BAD)
 def test_a_bad_version_fails_in_at_least_99_of_100_trials(name, per_minute):
     assert failures_of_100(Version(BAD[name].kind, fails=0.01, refuses=0.01), BAD[name], per_minute) >= 99

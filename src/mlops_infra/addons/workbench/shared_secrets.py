@@ -23,6 +23,7 @@ from mlops_infra.pod.contract.endpoints import (
     LONGEST_WAIT,
     WATCHES,
     has_helper,
+    is_held,
     is_recreating,
     is_rolled_out,
     why_unscheduled,
@@ -97,7 +98,10 @@ class Namespace:
         for job in map(Object, self._items("jobs", "-l", ENDPOINT)):
             if is_unfinished(job):
                 brief = f"Nothing was replaced: a release of {self.name}/{job.labels[ENDPOINT]} is in progress"
-                raise InfraError(brief, remedy="Run this again when `mlops ps` no longer shows it.")
+                remedy = "Run this again when `mlops ps` no longer shows it."
+                if is_held(job.annotations):
+                    remedy = "It is held. A member has to end it with `mlops promote` or `mlops rollback`."
+                raise InfraError(brief, remedy=remedy)
         templates = {
             Object(deployment).name: deployment["spec"]["template"]
             for deployment in self._items("deployments", "-l", ENDPOINT)
@@ -192,7 +196,7 @@ class Namespace:
 
     def restart_watchers(self) -> None:
         """Gives the endpoints' watchers new tokens and the new login. They go on where they were."""
-        self.admin.kubectl("-n", self.name, "delete", "pods", "-l", WATCHES)
+        self.admin.kubectl("-n", self.name, "delete", "pods", "-l", WATCHES, "--wait=false")
 
     def _has_loaded(self, pod: str, fingerprint: str) -> bool:
         page = f"/api/v1/namespaces/{self.name}/pods/{pod}:{METRICS_PORT}/proxy/keys"

@@ -18,6 +18,7 @@ from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.operations.service import Drain, Reason
 from mlops_infra.phases.lifecycle.outage import Outage, moved
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.pod.contract.endpoints import WATCHES
 from mlops_infra.pod.contract.jobs import ID
 
 __all__ = ["Allowed", "Leaving", "interrupted_endpoints", "jobs_text", "names_of"]
@@ -139,7 +140,7 @@ class Leaving:
         yield from self._job_warnings(jobs)
         yield from self._endpoint_warnings(host)
         # A run's files are saved, and a replica fetches its own again.
-        others = [pod for pod in (*pods, *jobs) if ID not in pod.labels and not endpoint_of(pod)]
+        others = [pod for pod in (*pods, *jobs) if not pod.labels.keys() & {ID, WATCHES} and not endpoint_of(pod)]
         if scratch := [pod for pod in others if pod.has_empty_dir]:
             yield f"data in emptyDir volumes is deleted with the pods of {names_of(scratch)}"
         if slow := [pod for pod in (*pods, *jobs) if pod.grace_seconds > LONG_GRACE]:

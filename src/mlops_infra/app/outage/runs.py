@@ -13,7 +13,7 @@ from mlops_infra.core import ApiList, Facts
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.objects import Object
 from mlops_infra.kube.pod import Pod
-from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT, is_held
 from mlops_infra.pod.contract.jobs import ID, PARENT, STARTS
 from mlops_infra.pod.contract.names import ABOUT, LAUNCH_ACCOUNT
 
@@ -46,6 +46,8 @@ class Runs:
         """Whether a drain lets this pod finish. It must not if the pod may itself be waiting for the cordoned node."""
         if not pod.is_job or is_launcher(pod):
             return False
+        if (job := self._jobs.get(pod.workload)) and is_held(job.annotations):
+            return False
         return not (is_chain(pod) and any(map(self._lacks_node, self._started_by(pod))))
 
     def releases_on(self, nodes: Collection[str]) -> list[str]:
@@ -55,7 +57,7 @@ class Runs:
             job = self._jobs.get(pod.workload)
             if job is None or ENDPOINT not in job.labels or pod.status.get("phase") != "Running":
                 continue
-            if any(other.node in nodes for other in self._pods_of(job)):
+            if not is_held(job.annotations) and any(other.node in nodes for other in self._pods_of(job)):
                 found.add(f"{job.namespace}/{job.labels[ENDPOINT]}")
         return sorted(found)
 

@@ -25,10 +25,14 @@ _FOR_USERS = (RESTARTED, FAILED_REQUEST, NOT_RECORDED)
 
 
 class ReplicaLogs:
-    """The last `tail` lines of each replica, of the last `seconds`. Without either it has the last 200."""
+    """The last `tail` lines of each replica, of the last `seconds`.
+
+    Without either it has the last 200 of its program and of its helper, so that neither displaces the other's.
+    """
 
     def __init__(self, session: Session, name: str, *, tail: int | None, seconds: int | None) -> None:
         self._session, self._name = session, name
+        self._tail = tail
         self._limits: Json = {"sinceSeconds": seconds} if seconds else {"tailLines": _USUAL_TAIL}
         if tail is not None:
             self._limits["tailLines"] = tail
@@ -47,13 +51,9 @@ class ReplicaLogs:
             except InfraError as error:
                 lines = [("", f"mlops: the log of its {container} cannot be read: {error.details}")]
             by_pod[pod] = sorted([*by_pod.get(pod, ()), *lines], key=itemgetter(0))
-        return {pod: self._text_of([line for _, line in lines]) for pod, lines in by_pod.items()}
-
-    def _text_of(self, lines: list[str]) -> str:
-        """The reason for the last restart stays, however much the program has printed since."""
-        first = max(len(lines) - self._limits.get("tailLines", len(lines)), 0)
-        restarts = [line for line in lines[:first] if RESTARTED in line]
-        return "".join(f"{line}\n" for line in (*restarts[-1:], *lines[first:]))
+        if self._tail:
+            by_pod = {pod: lines[-self._tail :] for pod, lines in by_pod.items()}
+        return {pod: "".join(f"{line}\n" for _, line in lines) for pod, lines in by_pod.items()}
 
     def follow(self, show: Callable[[str, str], None], say: Callable[[str], None]) -> NoReturn:
         """Shows each line with its pod, also of later replicas. Raises InfraError when the endpoint is gone."""
@@ -108,7 +108,8 @@ class ReplicaLogs:
             self._last_times[source] = max(stamp for stamp, _ in new)
         elif is_start and "sinceSeconds" not in self._limits:
             self._last_times[source] = ""
-        if is_start and self._limits.get("tailLines") == 0:
+        # The lines of --tail are those of the program.
+        if is_start and (self._tail == 0 or (self._tail and source[1] == "helper")):
             return []
         return [line for _, line in _shown(source[1], new)]
 

@@ -81,7 +81,7 @@ def candidate_of(canary: Json) -> Candidate | None:
 def describe_probation(deployment: Json, ledger: Ledger | None) -> Probation | None:
     stored = probation_of(deployment)
     served = version_of(deployment["spec"]["template"])
-    if stored is None or served != (stored.against if stored.state == "rolled back" else stored.version):
+    if stored is None or served != stored.serving:
         return None
     name = deployment["metadata"]["labels"][ENDPOINT]
     if stored.state == "running" and ledger:
@@ -92,6 +92,8 @@ def describe_probation(deployment: Json, ledger: Ledger | None) -> Probation | N
         reason = "on probation"
     elif stored.state == "unproven":
         reason = "its probation has ended with too few requests to judge it"
+    elif stored.state == "rolling back":
+        reason = f"version {stored.version} has failed its probation, and serves until the rollback ends: {stored.why}"
     elif stored.state == "rolled back":
         reason = f"version {stored.version} has failed its probation, and was rolled back: {stored.why}"
     elif stored.state == "failed":

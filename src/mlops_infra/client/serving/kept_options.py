@@ -39,6 +39,8 @@ def lasting(endpoint: EndpointOptions, options: Options) -> Json:
     values |= {name: getattr(options, name) for name in _OF_PROGRAM}
     values |= {"env": dict(options.env), "gpus": str(options.gpus or "")}
     values = {name: list(value) if isinstance(value, tuple) else value for name, value in values.items()}
+    if not values["record"]:
+        values |= {"record_share": None, "record_days": None}
     if values["sticky"] is False:
         return _without_defaults(values) | {"sticky": False}
     return _without_defaults(values)

@@ -139,6 +139,9 @@ def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) ->
     passed = last_passed(deployment, present)
     has_other_passed = passed in map(version_of, kept_templates(deployment)[2:])
     is_rolled_back = deployment["metadata"]["annotations"].get(ROLLED_BACK_TO) == present
+    if is_rejected(deployment["spec"]["template"], deployment) and previous and not is_rejected(previous, deployment):
+        # What was rolled back before it failed its probation was only a canary.
+        return version_of(previous)
     if previous and has_other_passed and is_rejected(previous, deployment) and not is_rolled_back:
         say(f"the previous version, {version_of(previous)}, has failed its probation")
         return passed
@@ -148,7 +151,7 @@ def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) ->
         say(f"{name} was rolled back already")
         if previous:
             command = f"mlops rollback {name} --to {version_of(previous)}"
-            say(f"to return to the version that the rollback has withdrawn ({_serves(previous)}): {command}")
+            say(f"to serve the other kept version ({_serves(previous)}): {command}")
         return present
     if not previous:
         raise InfraError(f"{name} has no earlier version", remedy=f"`mlops stop {name}` ends the endpoint.")

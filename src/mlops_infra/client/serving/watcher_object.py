@@ -18,7 +18,11 @@ def watcher_of(endpoint: str, settings: Settings, *, has_records: bool) -> Json:
         "watcher", settings.image, command, settings.variables, SCHEDULE_LOGIN, NAMESPACE="metadata.namespace"
     )
     watcher["resources"] = {"requests": {"cpu": "5m", "memory": "32Mi"}}
-    watcher["readinessProbe"] = {"tcpSocket": {"port": METRICS_PORT}, "periodSeconds": 5}
+    watcher["readinessProbe"] = {
+        "httpGet": {"path": "/metrics", "port": METRICS_PORT},
+        "periodSeconds": 3,
+        "timeoutSeconds": 5,
+    }
     template = pod(labels, [watcher], has_gpus=False)
     template["metadata"]["annotations"] = {"prometheus.io/scrape": "true", "prometheus.io/port": str(METRICS_PORT)}
     template["spec"] |= {"serviceAccountName": RELEASE_ACCOUNT, "terminationGracePeriodSeconds": 5}

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.jobs import PROGRESS
 
 ENDPOINT = "mlops/endpoint"
 """The label of all objects of an endpoint."""
@@ -31,6 +34,11 @@ PERMIT = "mlops/permit"
 PERMIT_VOLUME = "permit"
 ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}
 RECREATE = {"type": "Recreate"}
+
+
+def is_held(annotations: Mapping[str, str]) -> bool:
+    """Whether the Job with these annotations is a release that waits for a person. Its next pod would wait on."""
+    return annotations.get(PROGRESS, "").startswith(HELD) and PROMOTED not in annotations
 
 
 def is_recreating(deployment: Json) -> bool:

@@ -98,7 +98,7 @@ class Comparison:
 
     def _faults(self, *, is_final: bool) -> list[Difference]:
         # Errors often come sooner than answers, so the requests under way count in favour of the new version.
-        under_way = self.new.open_answers + self.new.waiting.total()
+        under_way = self.new.under_way
         if is_final and self.new.failed == self.new.accepted:
             under_way = self.new.open_answers + self.new.waiting_for(self.hang_seconds)
         found = [self._refusals(under_way), self._failures(under_way), self._unmatched_stream_errors(), self._silence()]
@@ -222,8 +222,7 @@ class Trial:
 
 def _has_seen_enough(comparison: Comparison, seconds: float) -> bool:
     # While most requests are under way, those that have ended are only the fastest.
-    under_way = comparison.new.open_answers + comparison.new.waiting.total()
-    if comparison.new.accepted < max(_ENOUGH, under_way) or comparison.doubt():
+    if comparison.new.accepted < max(_ENOUGH, comparison.new.under_way) or comparison.doubt():
         return False
     return seconds >= _WARM_UP or not comparison.slowness()
 

@@ -63,6 +63,10 @@ class Counts:
         )
 
     @property
+    def under_way(self) -> int:
+        return self.open_answers + self.waiting.total()
+
+    @property
     def ended(self) -> Counts:
         """These counts without the requests that are under way."""
         return replace(self, waiting=Counter(), open_answers=0, silences=Counter())

@@ -46,8 +46,7 @@ def settle(deployment: Json, rollout: Rollout, *, is_replayed: bool) -> tuple[li
     previous = replaced
     displaced = template_in(deployment, DISPLACED)
     if own.whole == before.whole:
-        if probation.last_passed == before.version:
-            probation = replace(probation, state="passed", last_passed=own.version)
+        probation = _continued(probation, probation_of(deployment))
         if displaced and version_of(displaced) not in {other.version for other in withdrawn}:
             previous = displaced
     older = [template for template in (displaced, template_in(deployment, THIRD)) if template]
@@ -65,6 +64,17 @@ def settle(deployment: Json, rollout: Rollout, *, is_replayed: bool) -> tuple[li
         annotating(THIRD, json.dumps(third) if third else ""),
     ]
     return steps, [template for template in others if template is not third]
+
+
+def _continued(new: Probation, noted: Probation | None) -> Probation:
+    """Returns the probation of a version that equals the one it has replaced. Beside itself any version would pass."""
+    if noted == new:
+        return new
+    if new.last_passed == new.against:
+        return replace(new, state="passed", last_passed=new.version)
+    if noted and noted.version == new.against:
+        return replace(noted, version=new.version)
+    return replace(new, state="unproven")
 
 
 def _probation(deployment: Json, replaced: Json, rollout: Rollout, *, is_replayed: bool) -> Probation:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from collections import Counter
+from dataclasses import asdict, dataclass, replace
 from typing import Literal
 
 from mlops_infra.common.json_types import Json
+from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
 from mlops_infra.pod.contract.formats import known_fields
 from mlops_infra.pod.serving.canary import Comparison
 from mlops_infra.pod.serving.counts import GAVE_UP, Counts
 from mlops_infra.pod.serving.switching import annotating
 
-State = Literal["running", "passed", "unproven", "failed", "rolled back"]
+State = Literal["running", "passed", "unproven", "failed", "rolling back", "rolled back"]
 LONGEST = 3 * 86400
 """In seconds. A version of Friday night meets the callers of Monday."""
 ENOUGH = 500
@@ -21,6 +23,8 @@ _FEWEST = 50
 """With fewer requests at the end of its time, a version is unproven."""
 _FEWEST_REFUSALS = 20
 """Fewer may be somebody's typing errors."""
+_UNTIL_HANGS_SHOW = LONGEST_WAIT + 180
+"""A request that hangs is counted when it ends, at the latest when the ingress controller gives it up."""
 _OF_WRONG_KEYS = (401, 403)
 _PROBATION = "mlops/probation"
 """The annotation of an endpoint's Deployment with its latest probation."""
@@ -44,6 +48,11 @@ class Probation:
     allows_slower: bool = False
     judges_refusals: bool = False
     """Whether 4xx counts. After a replay it is a caller's mistake, and on a public endpoint anybody can cause it."""
+
+    @property
+    def serving(self) -> str:
+        """The version that the Deployment has in this state. With another, the probation no longer applies."""
+        return self.against if self.state in ("rolling back", "rolled back") else self.version
 
     def noting(self) -> Json:
         """Returns the step of a patch that stores it."""
@@ -73,14 +82,17 @@ class Judge:
         self._enough_since: float | None = None
 
     def verdict(self, new: Counts, old: Counts, now: float) -> tuple[State, str]:
-        """Returns the state, with the reason for a failure. The counts are the recent ones of the two versions."""
+        """Returns the state, with the reason for a failure.
+
+        No open request counts as hanging: the old version has none to compare with, and a server's streams may rightly
+        be silent for long. They count in favour of the new version, because errors often come sooner than answers.
+        """
         comparison = self._compare(new, old)
         if why := comparison.fault(is_final=False) or comparison.clear_slowness():
             return "failed", why
         if self._enough_since is None and new.accepted >= ENOUGH:
             self._enough_since = now
-        # The requests that hang are not among those that have ended, and need this time to show.
-        has_enough = self._enough_since is not None and now - self._enough_since > comparison.hang_seconds
+        has_enough = self._enough_since is not None and now - self._enough_since > _UNTIL_HANGS_SHOW
         if not has_enough and now < self.probation.until:
             return "running", ""
         if new.accepted < _FEWEST:
@@ -90,7 +102,7 @@ class Judge:
         return "passed", ""
 
     def _compare(self, new: Counts, old: Counts) -> Comparison:
-        new = new.without(_OF_WRONG_KEYS)
+        new = replace(new.ended, waiting=Counter({0: new.under_way})).without(_OF_WRONG_KEYS)
         old = old.without(_OF_WRONG_KEYS)
         if not self.probation.judges_refusals or new.refused < _FEWEST_REFUSALS:
             new = new.without(range(400, GAVE_UP))

@@ -7,10 +7,9 @@ from dataclasses import replace
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import Api, unchanged_since
-from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT, is_rolled_out
 from mlops_infra.pod.contract.jobs import exit_code_of
 from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, withdrawing, withdrawn_from
-from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.probation import Judge, Probation, State, probation_of
 from mlops_infra.pod.serving.rejections import Rejection, rejections_of, remembering
 from mlops_infra.pod.serving.switching import adjust, annotating, previous_of, switch, version_of
@@ -29,13 +28,15 @@ class ProbationOfficer:
         self._say = say
         self._judge: Judge | None = None
 
-    def look(self, deployment: Json, under_way: Counts, now: float) -> None:
-        """`under_way` has the requests that the served version has not ended yet."""
+    def look(self, deployment: Json, now: float) -> None:
         probation = probation_of(deployment)
-        if probation is None or probation.version != version_of(deployment["spec"]["template"]):
+        if probation is None or probation.serving != version_of(deployment["spec"]["template"]):
             return
+        if probation.state == "rolling back" and is_rolled_out(deployment):
+            self._change(deployment, [replace(probation, state="rolled back", decided=now).noting()])
+            self._say(f"all replicas serve version {probation.against} again")
         if probation.state == "running":
-            state, why = self._verdict(probation, under_way, now)
+            state, why = self._verdict(probation, now)
             if state == "running":
                 return
             probation = replace(probation, state=state, why=why, decided=now)
@@ -46,9 +47,9 @@ class ProbationOfficer:
             and not probation.only_alerts
             and not is_being_released(self._api, self._endpoint)
         ):
-            self._roll_back(deployment, replace(probation, state="rolled back", decided=now))
+            self._roll_back(deployment, replace(probation, state="rolling back"))
 
-    def _verdict(self, probation: Probation, under_way: Counts, now: float) -> tuple[State, str]:
+    def _verdict(self, probation: Probation, now: float) -> tuple[State, str]:
         new = self._ledger.tally_of(probation.version)
         old = self._ledger.tally_of(probation.against)
         # A replica that is down gets no requests, so its counts would not show this.
@@ -56,7 +57,7 @@ class ProbationOfficer:
             return "failed", f"its program has crashed or hung {new.crashes} times"
         if self._judge is None or self._judge.probation != probation:
             self._judge = Judge(probation)
-        return self._judge.verdict(new.recent + under_way, old.recent, now)
+        return self._judge.verdict(self._ledger.recent_with_open(probation.version), old.recent, now)
 
     def _note(self, deployment: Json, probation: Probation) -> Json:
         steps = [probation.noting()]
@@ -83,7 +84,7 @@ class ProbationOfficer:
         # This comes first, because nothing would repeat it afterwards.
         adjust(self._api, deployment | {"spec": deployment["spec"] | {"template": previous}})
         self._change(deployment, steps)
-        self._say(f"rolled back to version {probation.against}")
+        self._say(f"rolling back to version {probation.against}")
 
     def _change(self, deployment: Json, steps: list[Json]) -> Json:
         """Fails if a person has decided meanwhile."""

@@ -103,6 +103,11 @@ class Ledger:
     def tally_of(self, version: str) -> Tally:
         return self.versions.setdefault(version, Tally())
 
+    def recent_with_open(self, version: str) -> Counts:
+        """Returns a version's recent requests, with all that were open in the endpoint at the last look."""
+        under_way = sum(counts.under_way for counts in self._last_looks.values())
+        return replace(self.tally_of(version).recent, open_answers=under_way)
+
     def add_look(self, pod: str, version: str, counts: Counts, now: float, *, is_young: bool) -> None:
         """Adds what a replica has counted since the last look. At a first look, only a young one's time is known."""
         is_known = pod in self._statuses

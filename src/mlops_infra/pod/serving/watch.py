@@ -24,7 +24,7 @@ from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.first_request import why_unanswered
 from mlops_infra.pod.serving.prefetch import has_fetched
 from mlops_infra.pod.serving.rejections import ALLOW_SLOWER, CORRECT_IT, CondemnedError
-from mlops_infra.pod.serving.replicas import Replicas, last_error_in, progress_of, ready_among, why_broken
+from mlops_infra.pod.serving.replicas import Replicas, crashes_of, last_error_in, progress_of, ready_among, why_broken
 from mlops_infra.pod.serving.switching import INGRESS_DELAY, STORED_ENVIRONMENT
 
 _SAY_EVERY = 45
@@ -60,8 +60,13 @@ class Watch:
         """Raises RunError if the new replicas do worse than the old ones, or than their history if they are gone."""
         trial = Trial(self.rollout.trial)
         for seconds in self.job.every(1):
-            comparison = self._compare(new, old, history)
-            counts = comparison.new
+            pods = new.new()
+            self._refuse_if(new, why_broken(pods, may_end=True))
+            counts = new.counts()
+            if counts.statuses.total():
+                self._condemn_if(new, why_broken(pods))
+            self._refuse_if(new, why_broken(pods))
+            comparison = self._compare(counts, old, history)
             is_final = trial.is_over(comparison, seconds)
             self._condemn_if(new, comparison.fault(is_final=is_final))
             if is_final:
@@ -99,18 +104,15 @@ class Watch:
             if person := self.job.annotation(PROMOTED):
                 self.log.say(f"{person} has promoted the canary, and it takes over")
                 return
-            comparison = self._compare(canary, old, history)
+            pods = canary.new()
+            self._refuse_if(canary, why_broken(pods, may_end=True))
+            # Its node may reboot meanwhile.
+            self._condemn_if(canary, why_broken([pod for pod in pods if crashes_of(pod)]))
+            comparison = self._compare(canary.counts(), old, history)
             self._condemn_if(canary, comparison.fault(is_final=False))
             self._condemn_if(canary, comparison.clear_slowness(), _IF_EXPECTED, ALLOW_SLOWER)
 
-    def _compare(self, new: Replicas, old: Replicas | None, history: Counts) -> Comparison:
-        """Raises RunError if a new replica has ended."""
-        pods = new.new()
-        self._refuse_if(new, why_broken(pods, may_end=True))
-        counts = new.counts()
-        if counts.statuses.total():
-            self._condemn_if(new, why_broken(pods))
-        self._refuse_if(new, why_broken(pods))
+    def _compare(self, counts: Counts, old: Replicas | None, history: Counts) -> Comparison:
         return Comparison(
             new=counts,
             old=old.counts().since(history) if old else history,

@@ -52,7 +52,7 @@ function panel(endpoint) {
 }
 
 function isFailure(probation, text) {
-  return probation?.reason === text && ["failed", "rolled back"].includes(probation.state);
+  return probation?.reason === text && ["failed", "rolling back", "rolled back"].includes(probation.state);
 }
 
 function milliseconds(value) {

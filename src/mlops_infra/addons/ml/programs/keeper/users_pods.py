@@ -14,13 +14,13 @@ from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.lost_pods import free_lost_pods
 from mlops_infra.pod.common.notes import remove_note
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT, WATCHES
 from mlops_infra.pod.contract.jobs import ID, STARTS, conditions, has_ended
 from mlops_infra.pod.contract.names import NEEDED_IMAGES, OF_TEAMS
 from mlops_infra.pod.contract.notes import read_notes
 from mlops_infra.pod.node_cache.weight_copies import addresses_in, read_users
 
-_LABELS = {ID, STARTS, ENDPOINT}
+_LABELS = {ID, STARTS, ENDPOINT, WATCHES}
 """A pod of `mlops` has one of these. Other pods stay on a lost node: it may only be cut off, and a StatefulSet must not
 get a second pod of the same name."""
 _PAUSE_OF_A_SINGLE_NODE = 30
