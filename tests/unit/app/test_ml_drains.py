@@ -154,6 +154,16 @@ def test_ctrl_c_brings_back_the_template_of_the_old_replica_and_returns_the_node
     assert json.loads(shlex.split(script_of(site, WITHDRAW), comments=True)[-1])[-1]["value"] == "earlier"
 
 
+def test_a_held_release_is_not_waited_for(site):
+    Endpoint(site)
+    add_run(site, "release-a2", "w1", {"mlops/endpoint": "chat"})
+    annotations = site.objects["jobs"][0]["metadata"]["annotations"]
+    annotations["mlops/progress"] = "held with 25% of the requests"
+    assert "waited for" not in said(site, "maintenance")
+    annotations["mlops/promoted"] = "ada"
+    assert "waited for before the cordon: shop/chat" in said(site, "maintenance")
+
+
 def test_a_release_ends_before_the_cordon(site):
     def end_release():
         assert not site.did("cordon")

@@ -162,7 +162,9 @@ class Leaving:
         runs = self.now.runs
         if launchers := jobs_text(runs, filter(is_launcher, jobs)):
             yield f"sweeps and schedules are not waited for, and continue in a new pod: {launchers}"
-        others = jobs_text(runs, (pod for pod in jobs if not is_launcher(pod)))
+        if held := jobs_text(runs, filter(runs.is_held_release, jobs)):
+            yield f"held releases start their canaries again in a new pod: {held}"
+        others = jobs_text(runs, (pod for pod in jobs if not is_launcher(pod) and not runs.is_held_release(pod)))
         if others and self.allowed.jobs:
             yield f"running Jobs are evicted, which can fail them for good: {others}"
         elif others:

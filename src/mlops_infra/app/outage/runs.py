@@ -44,11 +44,13 @@ class Runs:
 
     def is_waited_for(self, pod: Pod) -> bool:
         """Whether a drain lets this pod finish. It must not if the pod may itself be waiting for the cordoned node."""
-        if not pod.is_job or is_launcher(pod):
-            return False
-        if (job := self._jobs.get(pod.workload)) and is_held(job.annotations):
+        if not pod.is_job or is_launcher(pod) or self.is_held_release(pod):
             return False
         return not (is_chain(pod) and any(map(self._lacks_node, self._started_by(pod))))
+
+    def is_held_release(self, pod: Pod) -> bool:
+        job = self._jobs.get(pod.workload)
+        return job is not None and is_held(job.annotations)
 
     def releases_on(self, nodes: Collection[str]) -> list[str]:
         """Returns the endpoints that are being released, and have a replica, a canary or the release on these nodes."""
@@ -57,7 +59,7 @@ class Runs:
             job = self._jobs.get(pod.workload)
             if job is None or ENDPOINT not in job.labels or pod.status.get("phase") != "Running":
                 continue
-            if not is_held(job.annotations) and any(other.node in nodes for other in self._pods_of(job)):
+            if not self.is_held_release(pod) and any(other.node in nodes for other in self._pods_of(job)):
                 found.add(f"{job.namespace}/{job.labels[ENDPOINT]}")
         return sorted(found)
 
