@@ -100,6 +100,8 @@ def test_a_version_that_fails_on_a_rare_request_is_rolled_back_and_stays_withdra
     wait_for(lambda: "was rolled back" in shop("ps").stdout, 90, 2)
     wait_for(lambda: {answer[:2] for answer in calls(shop, 5, "student")} == {("200", good)}, 90, 2)
     wait_for(lambda: counted(shop).get(bad, (0, 0))[1] >= 16, 60, 2)
+    wait_for(lambda: not shop.lab.kubectl(f"-n apps get pods -l mlops/version={bad} -o name"), 60, 2)
+    assert f"version {bad} before its rollback: failed request {request_id}" in shop("logs", "shop").stdout
     assert "which was rolled back" in release(shop, "student", rc=1)["reason"]
     shop("stop", "shop", "--yes")
     assert not shop.lab.kubectl(f"get {WATCHER} -o name")

@@ -312,6 +312,7 @@ def test_a_held_canary_that_clearly_fails_is_rejected(platform, client, monkeypa
         ({"share": 100}, "at most 99"),
         ({"share": 5, "replace": True}, "no canary"),
         ({"record_share": 5}, "need --record"),
+        ({"record": False, "record_days": 5}, "need --record"),
         ({"record": True, "grpc": True}, "cannot be combined"),
         ({"record": True, "record_days": 0}, "at least 1"),
     ],
@@ -324,7 +325,7 @@ def test_options_without_effect_are_refused(client, options, message):
 def test_the_watcher_of_records_outlives_its_endpoint(platform, client):
     released(platform, client, replace(SHOP, record=True, record_days=7))
     released(platform, client, replace(SHOP, keep=True, record_share=5))
-    assert "5% of the requests are recorded in s3://datasets/records/shop/ for 7 days" in str(client.said)
+    assert "5% of the requests are recorded in s3://datasets/records/shop/ for 7 day(s)" in str(client.said)
     released(platform, client, replace(SHOP, keep=True, record=False))
     assert released(platform, client, replace(SHOP, keep=True)).state == "finished"
     assert "lua.record" not in json.dumps(platform.kubernetes[DEPLOYMENT]["spec"])

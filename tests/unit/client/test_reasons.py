@@ -55,6 +55,7 @@ def test_a_restart_for_a_hang_is_said_once_and_shown_by_ps_and_logs(platform, cl
     status["containerStatuses"][0]["restartCount"] = 1
     loading = "2026-01-01T10:00:02.1Z loading\n" * 200
     logs = {"program": loading, "helper": f"2026-01-01T10:00:00.1Z {verdict}\n2026-01-01T10:00:01.1Z other\n"}
+    logs["watcher"] = ""
     real = type(client.session).api
 
     def api(*words, container="", **query):

@@ -162,6 +162,7 @@ def test_requests_and_answers_are_stored_once_also_if_the_store_was_away(kind, m
         bucket.is_away = False
         store()
         store()
+    assert "Zoë".encode() in b"".join(bucket.values())
     records = bucket.records()
     assert [record["id"] for record in records] == [answer.getheader("mlops-request-id") for answer in answers]
     text, binary, empty, large, crashed = records[:5]
@@ -181,6 +182,7 @@ def test_requests_and_answers_are_stored_once_also_if_the_store_was_away(kind, m
     assert text["time"].startswith(time.strftime("%Y-%m", time.gmtime()))
     assert base64.b64decode(binary["answer_base64"]) == bodies[1] and empty["request"] == ""
     assert large["is_cut"] and len(large["request"]) == len(large["answer"]) == LARGEST_BODY
+    assert all(record["answer"] == "y" * LARGE and not record["is_cut"] for record in records[5:])
     assert (crashed["status"], crashed["request"]) == (502, "fatal")
 
 

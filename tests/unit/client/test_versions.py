@@ -133,7 +133,7 @@ def test_a_rollback_restores_the_replicas_and_asks_before_it_drops_the_keys(plat
 def test_a_failed_start_has_the_whole_log_from_before_the_restart(platform, client, release):
     text = b"first line\n(Core) ValueError: too little memory\n" + b"  File\n" * 99
     text += b"RuntimeError: Engine core initialization failed. See root cause above.\n"
-    platform.kubernetes.log = lambda *_, previous="": text if previous == "true" else b""
+    platform.kubernetes.log = lambda *_, previous="", **__: text if previous == "true" else b""
     failed = release(options=replace(PLAIN, env={"CRASH": "1"}))
     assert "ValueError: too little memory" in failed.reason and "first line" in str(client.logs(failed))
 

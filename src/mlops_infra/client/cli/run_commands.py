@@ -150,7 +150,8 @@ def logs(
         if follows:
             replicas.follow(lambda pod, line: screen.log(pod, f"[{pod}] {line}\n".encode()), screen.say)
         texts = replicas.read()
-        parts = (f"==> {pod} (version {replicas.versions[pod]}) <==\n{text}" for pod, text in texts.items())
+        titles = {pod: f"{pod} (version {version})" for pod, version in replicas.versions.items()}
+        parts = (f"==> {titles.get(pod, pod)} <==\n{text}" for pod, text in texts.items())
         screen.answer({"logs": texts}, "\n".join(parts))
         return 0
     if schedule := find_schedule(session, name):

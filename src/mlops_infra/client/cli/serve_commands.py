@@ -142,7 +142,7 @@ def serve(
     _say_probation(screen, served)
     text, curl = f"{served.url} serves {served.serves}.", None
     if held := served.candidate:
-        text = f"{served.url} serves {served.serves}, and {held.serves} to {held.share}% of the requests."
+        text = f"{served.url} serves version {served.version}, and {held.version} to {held.share}% of the requests."
     # A run has no copy of the CA's certificate, and does not know its path on the machine of the log's reader.
     if not outer_run():
         curl = version.curl_line()
@@ -173,7 +173,7 @@ def promote(
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     if ends_probation:
-        client.end_probation(name)
+        screen.say(f"version {client.end_probation(name).version} counts as passed")
     else:
         follower = Follower(client.session, client.promote(name), screen.log, screen.say)
         follower.catch_up(0)

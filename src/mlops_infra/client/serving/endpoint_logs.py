@@ -14,8 +14,9 @@ from mlops_infra.client.serving.endpoints import deployment_named
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.threads import in_background
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.contract.endpoints import ENDPOINT, has_helper
+from mlops_infra.pod.contract.endpoints import ENDPOINT, WATCHES, has_helper
 from mlops_infra.pod.serving.health import RESTARTED
+from mlops_infra.pod.serving.probation_officer import BEFORE_ROLLBACK
 from mlops_infra.pod.serving.record_buffer import NOT_RECORDED
 from mlops_infra.pod.serving.request_log import FAILED_REQUEST
 from mlops_infra.pod.serving.switching import VERSION
@@ -50,7 +51,8 @@ class ReplicaLogs:
                 lines = _shown(container, answer.result())
             except InfraError as error:
                 lines = [("", f"mlops: the log of its {container} cannot be read: {error.details}")]
-            by_pod[pod] = sorted([*by_pod.get(pod, ()), *lines], key=itemgetter(0))
+            if lines or container != "watcher":
+                by_pod[pod] = sorted([*by_pod.get(pod, ()), *lines], key=itemgetter(0))
         if self._tail:
             by_pod = {pod: lines[-self._tail :] for pod, lines in by_pod.items()}
         return {pod: "".join(f"{line}\n" for _, line in lines) for pod, lines in by_pod.items()}
@@ -61,7 +63,7 @@ class ReplicaLogs:
         while True:
             try:
                 sources = self._sources()
-                if not sources:
+                if all(container == "watcher" for _, container in sources):
                     deployment_named(self._session, self._name)
                 for source in sources:
                     for line in self._new_lines(source, is_earliest=source in earliest):
@@ -74,6 +76,7 @@ class ReplicaLogs:
             time.sleep(1)
 
     def _sources(self) -> list[tuple[str, str]]:
+        watchers = in_background(lambda: self._session.items("pods", f"{WATCHES}={self._name}"))
         pods = self._session.items("pods", f"{ENDPOINT}={self._name}")
         self.versions |= {pod["metadata"]["name"]: pod["metadata"]["labels"].get(VERSION, "unknown") for pod in pods}
         sources = []
@@ -82,7 +85,8 @@ class ReplicaLogs:
             sources.append((name, "fetch" if pod["status"]["phase"] == "Pending" else "program"))
             if has_helper(pod) and pod["status"]["phase"] != "Pending":
                 sources.append((name, "helper"))
-        return sources
+        running = [pod for pod in watchers.result() if pod["status"]["phase"] == "Running"]
+        return [*((pod["metadata"]["name"], "watcher") for pod in running), *sources]
 
     def _lines(self, source: tuple[str, str], limits: Json) -> list[tuple[str, str]]:
         """Returns a container's lines with their times. Raises InfraError."""
@@ -109,13 +113,15 @@ class ReplicaLogs:
         elif is_start and "sinceSeconds" not in self._limits:
             self._last_times[source] = ""
         # The lines of --tail are those of the program.
-        if is_start and (self._tail == 0 or (self._tail and source[1] == "helper")):
+        if is_start and (self._tail == 0 or (self._tail and source[1] in ("helper", "watcher"))):
             return []
         return [line for _, line in _shown(source[1], new)]
 
 
 def _shown(container: str, lines: list[tuple[str, str]]) -> list[tuple[str, str]]:
-    """Of a helper's lines only some are for users. They get their time."""
+    """Of the lines of a helper or the watcher only some are for users. A helper's get their time."""
+    if container == "watcher":
+        return [(stamp, line) for stamp, line in lines if BEFORE_ROLLBACK in line]
     if container != "helper":
         return lines
     wanted = [(stamp, line) for stamp, line in lines if any(words in line for words in _FOR_USERS)]

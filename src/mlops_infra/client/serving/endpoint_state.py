@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from mlops_infra.common.durations import age_text
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.endpoints import ENDPOINT, HELD_SHARE, SERVES
 from mlops_infra.pod.serving.probation import ENOUGH, State, last_passed, probation_of
 from mlops_infra.pod.serving.switching import version_of
-from mlops_infra.pod.serving.traffic import TRAFFIC, Ledger, Slot
+from mlops_infra.pod.serving.traffic import HOUR, TRAFFIC, Ledger, Slot
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +86,8 @@ def describe_probation(deployment: Json, ledger: Ledger | None) -> Probation | N
     name = deployment["metadata"]["labels"][ENDPOINT]
     if stored.state == "running" and ledger:
         answered = min(ledger.tally_of(served).recent.accepted, ENOUGH)
-        left = age_text(max(stored.until - time.time(), 0))
-        reason = f"on probation for at most {left}, with {answered} of {ENOUGH} requests"
+        hours = max(math.ceil((stored.until - time.time()) / HOUR), 0)
+        reason = f"on probation for at most {hours} h, with {answered} of {ENOUGH} requests"
     elif stored.state == "running":
         reason = "on probation"
     elif stored.state == "unproven":

@@ -169,7 +169,7 @@ Record.__index = Record
 
 function Record:new()
   if math.random(100) <= RECORD_SHARE then
-    return setmetatable({{request = {{size = 0}}, answer = {{size = 0}}}}, Record)
+    return setmetatable({{request = {{size = 0}}, answer = {{size = 0}}, open_channels = 0}}, Record)
   end
 end
 
@@ -202,8 +202,14 @@ function Record:http_end(txn, message)
   self.is_answered = message:is_resp() or self.is_answered
 end
 
+function Record:start_analyze(txn, channel)
+  self.open_channels = self.open_channels + 1
+end
+
+-- The request's channel may end before the answer's last bytes have passed.
 function Record:end_analyze(txn, channel)
-  if not self.asked then
+  self.open_channels = self.open_channels - 1
+  if not self.asked or self.open_channels > 0 then
     return
   end
   local request, answer = table.concat(self.request), table.concat(self.answer)
@@ -216,7 +222,6 @@ function Record:end_analyze(txn, channel)
   local record = table.concat(fields, " ") .. "\\n" .. request .. answer
   table.insert(records, record)
   record_bytes = record_bytes + #record
-  self.asked = nil
 end
 
 core.register_filter("record", Record, function(record) return record end)

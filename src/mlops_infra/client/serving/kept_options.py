@@ -27,6 +27,7 @@ from mlops_infra.pod.serving.switching import version_of
 _OF_ENDPOINT = (*ENDPOINT_DEFAULTS, "max_replicas", "port", "health", "sticky", "check")
 _OF_PROGRAM = ("gpus", "cpus", "memory", "env", "secrets", "packages", "python", "as_of", "image", "data")
 _ONLY_OF_COMMANDS, _ONLY_OF_MODELS = ("port", "health", "grpc", "sticky", "as_of"), ("batch",)
+_OF_RECORDING = ("record_share", "record_days")
 _SPELLED = {"secrets": "--secret", "packages": "--with"}
 _ENV_NAMES = "env_names"
 _ENV_ENTRY = "MLOPS_ENV"
@@ -39,8 +40,6 @@ def lasting(endpoint: EndpointOptions, options: Options) -> Json:
     values |= {name: getattr(options, name) for name in _OF_PROGRAM}
     values |= {"env": dict(options.env), "gpus": str(options.gpus or "")}
     values = {name: list(value) if isinstance(value, tuple) else value for name, value in values.items()}
-    if not values["record"]:
-        values |= {"record_share": None, "record_days": None}
     if values["sticky"] is False:
         return _without_defaults(values) | {"sticky": False}
     return _without_defaults(values)
@@ -85,7 +84,9 @@ class Earlier:
         if self._problem:
             brief = "The options of the current version cannot be read"
             raise InfraError(brief, details=str(self._problem), remedy="Give all of them, without --keep.")
-        unfit = _ONLY_OF_COMMANDS if is_model else _ONLY_OF_MODELS
+        unfit: tuple[str, ...] = _ONLY_OF_COMMANDS if is_model else _ONLY_OF_MODELS
+        if endpoint.record is False:
+            unfit += _OF_RECORDING
         values = {name: value for name, value in self.values.items() if name not in unfit}
         omitted = [name for name in _OF_ENDPOINT if name in values and not endpoint.has(name)]
         earlier = {name: values[name] for name in _OF_PROGRAM if name in values}
@@ -122,16 +123,16 @@ class Earlier:
     def changes_to(self, now: Json) -> str:
         return "; ".join(line for name in (*_OF_ENDPOINT, *_OF_PROGRAM) for line in self._changes(name, now))
 
-    def show_changes(self, now: Json, say: Callable[[str], None]) -> None:
+    def show_changes(self, now: Json, say: Callable[[str], None], *, keeps: bool) -> None:
         if changes := self.changes_to(now):
             say(f"this changes: {changes}")
-        if self.values.keys() - now.keys():
+        if self.values.keys() - now.keys() and not keeps:
             say("options that are not given are reset; --keep reuses them")
 
     def _changes(self, name: str, now: Json) -> Iterator[str]:
         option = _SPELLED.get(name, f"--{name.replace('_', '-')}")
         old, new = (values.get(name, ENDPOINT_DEFAULTS.get(name)) for values in (self.values, now))
-        if old == new:
+        if old == new or (name in _OF_RECORDING and not now.get("record")):
             return
         if isinstance(old or new, list | dict):
             old, new = old or [], new or []

@@ -28,7 +28,7 @@ def promote(session: Session, name: str) -> Run:
             raise InfraError(f"The release {release.id} of {name} does not wait for a decision", remedy=remedy)
         decision = {PROMOTED: session.login.person}
         return run_of(session.api("PATCH", f"jobs/{release.job}", {"metadata": {"annotations": decision}}) or job)
-    remedy = "`mlops serve --hold` starts one. `mlops ps --all` shows how earlier releases have ended."
+    remedy = "`mlops serve --hold` starts one. `mlops ps --all` shows if the last one was promoted or rejected."
     raise InfraError(f"{name} has no held canary", remedy=remedy)
 
 

@@ -125,7 +125,7 @@ class NewVersion:
             if is_language_model(words) and len(words) == 1 and (for_engine := earlier.engine_words()):
                 say(f"the engine {'keeps' if endpoint.keep else 'no longer gets'} {shlex.join(for_engine)}")
                 words = [*words, *for_engine] if endpoint.keep else words
-            earlier.show_changes(lasting(endpoint, env_files.add_to(options)), say)
+            earlier.show_changes(lasting(endpoint, env_files.add_to(options)), say, keeps=endpoint.keep)
         options = env_files.add_to(options)
         kept_secrets.update(env_files.secrets)
         check_version(words, replace(endpoint, keep=False), "")
@@ -213,7 +213,7 @@ class NewVersion:
             readers = "the team" if session.settings.team else "everybody with a grant"
             place = f"s3://{session.settings.bucket}/{records_folder(self.serving.name)}"
             submission.say(
-                f"{recording.share}% of the requests are recorded in {place} for {recording.days} days, "
+                f"{recording.share}% of the requests are recorded in {place} for {recording.days} day(s), "
                 f"where {readers} can read them"
             )
         rollout = with_digests(rollout, submission, self.serving, running)
@@ -335,7 +335,7 @@ def _check_takes_effect(session: Session, name: str, endpoint: EndpointOptions) 
     """Raises InfraError if an option for holding or recording would have no effect."""
     if endpoint.hold and not _running(session, name):
         raise UsageError(f"{name} has no version yet, so there is no canary to hold", remedy="Leave out --hold.")
-    if (endpoint.record_share or endpoint.record_days) and endpoint.record is None:
+    if (endpoint.record_share or endpoint.record_days) and not endpoint.record:
         raise UsageError("--record-share and --record-days need --record", remedy="Add --record, or leave them out.")
     if endpoint.record and not session.settings.bucket:
         remedy = "Ask your administrator to name one under `ml.buckets` in cluster.yaml."

@@ -58,6 +58,8 @@ def roll_back(
     withdrawn = [content.withdrawn_for(Content.of(template)) for content in withdrawn if content.version != target]
     # This comes first, so that a repetition after an interruption has the same target.
     session.api("PATCH", path, [annotating(ROLLED_BACK_TO, target), withdrawing(withdrawn, target)])
+    for release in releases_under_way(session, name):
+        say(f"ending the release {release.id}")
     stop_releases(session, name)
     deployment = deployment_named(session, name)
     if version_of(present := deployment["spec"]["template"]) != target:
@@ -151,7 +153,10 @@ def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) ->
         say(f"{name} was rolled back already")
         if previous:
             command = f"mlops rollback {name} --to {version_of(previous)}"
-            say(f"to serve the other kept version ({_serves(previous)}): {command}")
+            which = "the other kept version"
+            if is_rejected(previous, deployment):
+                which = "the version that has failed its probation"
+            say(f"to serve {which} ({_serves(previous)}): {command}")
         return present
     if not previous:
         raise InfraError(f"{name} has no earlier version", remedy=f"`mlops stop {name}` ends the endpoint.")

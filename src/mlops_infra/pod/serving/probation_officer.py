@@ -12,9 +12,12 @@ from mlops_infra.pod.contract.jobs import exit_code_of
 from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.probation import Judge, Probation, State, probation_of
 from mlops_infra.pod.serving.rejections import Rejection, rejections_of, remembering
+from mlops_infra.pod.serving.replicas import Replicas
 from mlops_infra.pod.serving.switching import adjust, annotating, previous_of, switch, version_of
 from mlops_infra.pod.serving.traffic import Ledger
 
+BEFORE_ROLLBACK = "before its rollback"
+"""By these words `mlops logs` finds the last lines of a failed version in the watcher's log."""
 _MOST_CRASHES = 2
 
 
@@ -81,10 +84,15 @@ class ProbationOfficer:
             withdrawing(withdrawn, probation.against),
             probation.noting(),
         ]
+        # The logs go with the replicas.
+        failing = Replicas(self._api, deployment["metadata"]["name"], probation.version)
+        last_words = failing.last_lines() + failing.failed_requests()
         # This comes first, because nothing would repeat it afterwards.
         adjust(self._api, deployment | {"spec": deployment["spec"] | {"template": previous}})
         self._change(deployment, steps)
         self._say(f"rolling back to version {probation.against}")
+        for line in last_words.decode(errors="replace").splitlines():
+            self._say(f"version {probation.version} {BEFORE_ROLLBACK}: {line.removeprefix('mlops: ')}")
 
     def _change(self, deployment: Json, steps: list[Json]) -> Json:
         """Fails if a person has decided meanwhile."""

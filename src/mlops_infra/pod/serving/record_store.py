@@ -49,7 +49,9 @@ class RecordStore:
             # A repetition has the same name, so no record is stored twice.
             key = f"{self._folder}{began:%Y-%m-%d/%H%M%S%f}-{metadata['name']}.until-{last_day}.jsonl"
             records = records_in(base64.b64decode(due["records"]), version_of(pod))
-            self._bucket.write(key, ["".join(f"{json.dumps(record)}\n" for record in records).encode()])
+            # With escapes, a search for a name with an accent would find nothing.
+            lines = (f"{json.dumps(record, ensure_ascii=False)}\n".encode() for record in records)
+            self._bucket.write(key, [b"".join(lines)])
             self._exchange(pod, stored=due["last"])
 
     def delete_expired(self, now: float) -> int:

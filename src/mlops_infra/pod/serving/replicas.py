@@ -11,6 +11,7 @@ from mlops_infra.pod.common.web import RequestError, address, request
 from mlops_infra.pod.contract.jobs import conditions, is_leaving
 from mlops_infra.pod.contract.names import METRICS_PORT
 from mlops_infra.pod.serving.counts import Counts
+from mlops_infra.pod.serving.request_log import FAILED_REQUEST
 from mlops_infra.pod.serving.switching import VERSION
 
 _EXCEPTION = re.compile(r"\b(?<!except )\w*(Error|Exception): .*")
@@ -59,6 +60,14 @@ class Replicas:
         with suppress(RequestError):
             for pod in self.new()[:1]:
                 return self._api.log(pod["metadata"]["name"], "program", tailLines=30)
+        return b""
+
+    def failed_requests(self) -> bytes:
+        """Returns a new one's lines about its last failed requests, if they can be read."""
+        with suppress(RequestError):
+            for pod in self.new()[:1]:
+                lines = self._api.log(pod["metadata"]["name"], "helper", tailLines=100).splitlines(keepends=True)
+                return b"".join(line for line in lines if FAILED_REQUEST.encode() in line)
         return b""
 
     def log_of_ended(self) -> bytes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
@@ -100,10 +100,19 @@ class Watch:
             self.log.say(f"the canary is {progress}")
             self.job.sleep(1)  # `mlops serve` shows that line before it ends.
             api("PATCH", f"jobs/{self.job.name}", {"metadata": {"annotations": {PROGRESS: progress}}})
-        for _ in self.job.every(2):
-            if person := self.job.annotation(PROMOTED):
-                self.log.say(f"{person} has promoted the canary, and it takes over")
-                return
+        try:
+            person = self._wait_for_promotion(canary, old, history)
+        except RunError:
+            api("PATCH", f"jobs/{self.job.name}", {"metadata": {"annotations": {PROGRESS: "its canary is rejected"}}})
+            raise
+        except StoppedError:
+            self.log.say("this pod is stopped, and removes the canary")
+            raise
+        self.log.say(f"{person} has promoted the canary, and it takes over")
+
+    def _wait_for_promotion(self, canary: Replicas, old: Replicas, history: Counts) -> str:
+        """Returns who has promoted it."""
+        while not (person := self.job.annotation(PROMOTED)):
             pods = canary.new()
             self._refuse_if(canary, why_broken(pods, may_end=True))
             # Its node may reboot meanwhile.
@@ -111,6 +120,8 @@ class Watch:
             comparison = self._compare(canary.counts(), old, history)
             self._condemn_if(canary, comparison.fault(is_final=False))
             self._condemn_if(canary, comparison.clear_slowness(), _IF_EXPECTED, ALLOW_SLOWER)
+            self.job.sleep(2)
+        return person
 
     def _compare(self, counts: Counts, old: Replicas | None, history: Counts) -> Comparison:
         return Comparison(
@@ -164,7 +175,7 @@ class Watch:
         """Returns the reason with the error in a replica's log, and adds that log to its own."""
         why = why.strip(" .")
         ended = replicas.log_of_ended()
-        self.log.add(ended or replicas.last_lines())
+        self.log.add((ended or replicas.last_lines()) + replicas.failed_requests())
         if (error := last_error_in(ended).rstrip(".")) not in why:
             why += f". Its log says: {error}"
         environment = self.template["metadata"]["annotations"].get(STORED_ENVIRONMENT)
