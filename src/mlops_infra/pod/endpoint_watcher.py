@@ -137,7 +137,7 @@ def _metrics_of(deployment: Json, now: float) -> dict[str, float]:
     if not still_serves and not (probation.state == "rolled back" and now < probation.decided + HOUR):
         return {}
     labels = f'endpoint="{template["metadata"]["labels"][ENDPOINT]}",version="{probation.version}"'
-    return {f'probation_failed{{{labels},state="{probation.state}"}}': 1}
+    return {f"probation_failed{{{labels}}}": 1}
 
 
 def main(endpoint: str) -> None:

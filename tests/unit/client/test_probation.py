@@ -88,7 +88,7 @@ def test_a_version_that_fails_after_its_takeover_is_rolled_back_and_remembered(p
     assert (served.version, served.probation.state, served.probation.version) == (good.id, "rolled back", bad.id)
     assert "16 of its 61 requests have failed" in served.probation.reason
     callers.get()
-    assert callers.watcher.metrics == {f'probation_failed{{endpoint="shop",version="{bad.id}",state="rolled back"}}': 1}
+    assert callers.watcher.metrics == {f'probation_failed{{endpoint="shop",version="{bad.id}"}}': 1}
     assert f"version {bad.id} again, which was rolled back" in release(platform, client, env={"A": "1"}).reason
     assert client.rollback("shop").version == good.id
 

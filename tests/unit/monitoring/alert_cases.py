@@ -572,7 +572,7 @@ CASES: tuple[Case, ...] = (
     Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "0+100x60"} for one in _both('mlops_endpoint_requests_total{endpoint="a",code="500"}', "0+6x60", "0+5x60"))),
     Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "0+100x60"} for one in _both('mlops_endpoint_requests_total{endpoint="a",code="499"}', "0+6x60", "0+5x60"))),
     Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "7x60"} for one in _both('mlops_endpoint_hanging_requests{endpoint="a"}', "1x60", "0x60"))),
-    Case("MlProbationFailed", *_both('mlops_endpoint_probation_failed{endpoint="a",version="v",state="failed"}', "1x60", "1x20 stale")),
+    Case("MlProbationFailed", *_both('mlops_endpoint_probation_failed{endpoint="a",version="v"}', "1x60", "1x20 stale")),
     Case("MlScheduleFailed", *({**one, 'kube_job_created{job_name="scheduled-a-1"}': "200x60", 'kube_job_failed{job_name="scheduled-a-1",condition="true"}': "1x60", 'kube_job_complete{job_name="scheduled-a-2",condition="true"}': "1x60"} for one in _both('kube_job_created{job_name="scheduled-a-2"}', "100x60", "300x60"))),
     Case("MlScheduleLate", *({**one, 'kube_cronjob_next_schedule_time{cronjob="scheduled-a"}': "60x60", 'kube_cronjob_info{cronjob="scheduled-a",timezone="UTC"}': "1x60"} for one in _both('kube_cronjob_status_active{cronjob="scheduled-a"}', "0x60", "1x60"))),
     Case("MlScheduleLate", *_both('kube_job_status_active{job_name="scheduled-a-1"}', "0x60", "1x60")),

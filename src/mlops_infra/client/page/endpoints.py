@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from dataclasses import asdict
 
 from mlops_infra.client.base.session import Session
@@ -26,21 +27,24 @@ def describe_endpoints(session: Session) -> list[Json]:
     reasons = unready_reasons(session, endpoints)
     described = []
     for endpoint, objects in zip(endpoints, listed, strict=True):
+        own_pods = [pod for pod in pods if pod["metadata"]["labels"].get(ENDPOINT) == endpoint.name]
+        kept = kept_templates(objects.deployment)
         details = {
             "reason": reasons.get(endpoint.name, ""),
-            "versions": list(map(_version, kept_templates(objects.deployment))),
+            "versions": list(map(_version, kept)),
             "notices": endpoint.notices,
-            "history": _history(objects.ledger) if objects.ledger else {},
-            "pods": [_replica(pod) for pod in pods if pod["metadata"]["labels"].get(ENDPOINT) == endpoint.name],
+            "history": _history(objects.ledger, map(version_of, (*kept, *own_pods))) if objects.ledger else {},
+            "pods": list(map(_replica, own_pods)),
         }
         described.append(asdict(endpoint) | details)
     return described
 
 
-def _history(ledger: Ledger) -> dict[str, list[Json]]:
+def _history(ledger: Ledger, versions: Iterable[str]) -> dict[str, list[Json]]:
     """Returns by version the traffic of each slot of the last day, from its first request on."""
     history = {}
-    for version, tally in ledger.versions.items():
+    for version in versions:
+        tally = ledger.tally_of(version)
         if tally.slots:
             # One empty slot at each end shows that the requests have begun and ended.
             last = max(tally.slots)

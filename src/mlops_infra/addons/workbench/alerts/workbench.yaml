@@ -33,11 +33,11 @@ groups:
           runbook: "`mlops logs {{ $labels.endpoint }}` shows why; `mlops rollback {{ $labels.endpoint }}` serves the previous version."
       - alert: MlProbationFailed
         # A watcher reports it while the version serves, and for an hour after its rollback.
-        expr: max by (namespace, endpoint, version, state) (mlops_endpoint_probation_failed)
+        expr: max by (namespace, endpoint, version) (mlops_endpoint_probation_failed)
         labels: {severity: warning}
         annotations:
           summary: "The version {{ $labels.version }} of {{ $labels.endpoint }} has failed its probation"
-          description: "Its callers fare worse than with the version before it. Its state is: {{ $labels.state }}."
+          description: "Its callers fare worse than with the version before it."
           runbook: "`mlops ps` says why. If it still serves, run `mlops rollback {{ $labels.endpoint }}`, or accept it with `mlops promote {{ $labels.endpoint }} --end-probation`."
       - alert: MlRunFailed
         # Its Job stays for a day, and the alert for an hour.

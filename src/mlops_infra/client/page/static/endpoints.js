@@ -6,7 +6,7 @@ import { plot } from "./plot.js";
 import { use } from "./store.js";
 import { badge, empty, heading, notice, runLink, shown, table, time } from "./widgets.js";
 
-const FIGURES = { requests: "Requests", refused: "4xx", failed: "5xx", p95_ms: "95% within (ms)" };
+const FIGURES = { requests: "Requests in 5 min", refused: "4xx", failed: "5xx", p95_ms: "P95 (ms)" };
 const KEPT = ["Current", "Previous", "Older"];
 
 export function endpointsView() {
@@ -40,7 +40,7 @@ function panel(endpoint) {
       { title: "Median", class: "number", cell: (traffic) => milliseconds(traffic.p50_ms) },
       { title: "95% within", class: "number", cell: (traffic) => milliseconds(traffic.p95_ms) },
     ], endpoint.traffic, { key: (traffic) => traffic.version }),
-    Object.entries(endpoint.history).toReversed().map(([version, slots]) => plots(endpoint.name, version, slots)),
+    Object.entries(endpoint.history).map(([version, slots]) => plots(endpoint.name, version, slots)),
     endpoint.pods.length > 0 && table(`replicas-${endpoint.name}`, [
       { title: "Replica", class: "wide lead mono", cell: (pod) => pod.name },
       { title: "State", cell: (pod) => badge(pod.state) },
@@ -61,10 +61,10 @@ function milliseconds(value) {
 
 // Each point stands for five minutes.
 function plots(name, version, slots) {
-  return h("div.plots.traffic", Object.entries(FIGURES).map(([field, title]) => {
+  return h("div.plots", Object.entries(FIGURES).map(([field, title]) => {
     const points = slots.map((slot) => [0, slot.time, slot[field] ?? NaN]);
     return h("figure", { "aria-label": `${title} of ${version}` },
-      h("figcaption", h("span", title, h("span.muted", ` of ${version}, in 5 minutes`))),
+      h("figcaption", h("span", title, h("span.muted", ` of ${version}`))),
       plot(`${name} ${version} ${field}`, title, points, true));
   }));
 }
