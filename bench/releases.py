@@ -8,6 +8,7 @@ Each release builds its own platform of `init --ml` for one server. A training h
 from __future__ import annotations
 
 import json
+import os
 import re
 import shlex
 import sys
@@ -37,6 +38,8 @@ TRAIN = f"""
         )
 """
 MODEL_MIB = 4
+DISK_GIB = 52
+"""Each copy of PyTorch takes 7 GiB, and the lab's usual disk is too small for all that 0.5.0 makes."""
 FIRST_AIM = 60
 MOST_LATER = 15
 FIRST_ENDED = "the first version: the release has ended, s"
@@ -117,6 +120,7 @@ def measure(lab: PlatformLab) -> dict[str, float]:
 def main() -> int:
     if running_lab():
         sys.exit("A first release needs a new platform. Unset MLOPS_INFRA_TEST_PLATFORM.")
+    os.environ["MLOPS_INFRA_LAB_DISK_GIB"] = str(DISK_GIB)
     with tempfile.TemporaryDirectory() as folder, earlier_platform(Path(folder)) as lab:
         before = measure(lab)
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), write=init_one_server) as lab:

@@ -29,7 +29,7 @@ __all__ = [
 ]
 
 BOUND = ("containerd", "kubelet", "etcd")
-_SIZE = 40 << 30  # bytes; sparse, so only written blocks use space
+_USUAL_GIB = 40  # sparse, so only written blocks use space
 _FILLER = "filler"
 
 
@@ -86,7 +86,7 @@ def _mount_disk(image: Path, disk: Path) -> None:
     if not image.exists():
         fresh = image.with_suffix(".new")
         with fresh.open("wb") as file:
-            file.truncate(_SIZE)
+            file.truncate(int(os.environ.get("MLOPS_INFRA_LAB_DISK_GIB", _USUAL_GIB)) << 30)
         # No journal is needed: the kernel keeps running when a host loses power, and etcd syncs often. The sparse file
         # contains zeros, so the inode tables need not be written (here, and by noinit_itable below).
         run(
