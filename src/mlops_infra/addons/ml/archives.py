@@ -43,7 +43,7 @@ class Lost:
 
 
 def archives_of(cluster: Cluster, needs: Iterable[Need]) -> list[str]:
-    """Returns the paths in MLflow's bucket of the served and the previous version of each endpoint."""
+    """Returns the paths in MLflow's bucket of the kept versions of each endpoint."""
     return [
         path
         for need in needs
