@@ -65,7 +65,7 @@ def cpu_seconds() -> Counter[str]:
 def start_writer(ada: Member, mebibytes: int, saving: str) -> dict[str, str]:
     """It makes its file, waits for the time in /tmp/start, saves the file, and ends."""
     script = f"""
-        mkdir ~/.w; head -c {mebibytes * 2**20} /dev/urandom >~/.w/model.pt; sync ~/.w/model.pt; echo ready
+        mkdir ~/.w; head -c {mebibytes * 2**20} /dev/urandom >~/.w/model.pt; sync ~/.w/model.pt; echo file is written
         until [ -s /tmp/start ]; do sleep 1; done
         start=$(cat /tmp/start); until [ $(date +%s) -ge $start ]; do sleep 0.1; done
         {saving}
@@ -80,11 +80,8 @@ def selector(runs: list[dict[str, str]]) -> str:
 def set_start(ada: Member, runs: list[dict[str, str]]) -> int:
     """Waits until all writers have their files, and returns the second in which they will begin."""
 
-    def are_ready() -> bool:
-        logs = ada.lab.kubectl(f"-n apps logs {selector(runs)} --all-containers --ignore-errors")
-        return logs.splitlines().count("ready") == WRITERS
-
-    wait_for(are_ready, 1800, 5)
+    for run in runs:
+        ada.until_logged(run["id"], "file is written", timeout=1800)
     at_rest(15)
     start = int(time.time()) + 15
     for pod in ada.lab.kubectl(f"-n apps get pods {selector(runs)} -o name").split():

@@ -151,7 +151,7 @@ core.register_cli({{"{sample.COMMAND}"}}, "the requests since the last call", fu
   applet:send(requests)
 end)
 """
-_SILENCE_COMMAND = f"""
+_SILENCE_REPORT = f"""
 core.register_cli({{"{SILENCES}"}}, "the seconds since the last event of each open stream", function(applet)
   local now, seconds = os.time(), {{}}
   for _, time in pairs(last_events) do
@@ -235,7 +235,7 @@ end)
 
 def lua_source(most_bytes: int, too_large: str, record_share: int) -> str:
     """`too_large` is the body of the answer to a request with more than `most_bytes`."""
-    parts = [_limit_filter(most_bytes, too_large), _EVENT_READER, _WHOLE_FILTER, _SILENCE_COMMAND, _SAMPLE_FILTER]
+    parts = [_limit_filter(most_bytes, too_large), _EVENT_READER, _WHOLE_FILTER, _SILENCE_REPORT, _SAMPLE_FILTER]
     if record_share:
         parts += (f"\nlocal RECORD_SHARE = {record_share}", _RECORD_FILTER)
     return "".join(parts)
