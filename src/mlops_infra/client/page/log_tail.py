@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from concurrent.futures import Future
 from contextlib import suppress
 from threading import Lock
 
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.base.terminal_text import plain_lines
 from mlops_infra.client.page.reads import Reads
 from mlops_infra.client.runs.follow import running_pods
 from mlops_infra.client.runs.runs import Run
@@ -22,13 +22,6 @@ MOST_BYTES = 2**17
 MOST_LINES = 1000
 UNWATCHED_SECONDS = 20
 """A pod's stream is closed when no tab has asked for it for so long."""
-_ESCAPES = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b\n]*(\x07|\x1b\\)|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
-
-
-def plain_lines(content: bytes) -> list[str]:
-    """Returns the lines without colours, and with only the last state of each progress bar."""
-    text = _ESCAPES.sub("", content.decode(errors="replace"))
-    return [line.rstrip("\r").rpartition("\r")[2] for line in text.removesuffix("\n").split("\n")]
 
 
 class Tail:
