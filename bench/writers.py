@@ -70,7 +70,8 @@ def start_writer(ada: Member, mebibytes: int, saving: str) -> dict[str, str]:
         start=$(cat /tmp/start); until [ $(date +%s) -ge $start ]; do sleep 0.1; done
         {saving}
     """
-    return ada.json("run", "-d", "--cpus=0.05", "--time=1h", IMAGE, "sh", "-ec", script)
+    # With more, the queue of a server with two cores admits only six of them.
+    return ada.json("run", "-d", "--cpus=0.01", "--time=1h", IMAGE, "sh", "-ec", script)
 
 
 def selector(runs: list[dict[str, str]]) -> str:
@@ -79,9 +80,8 @@ def selector(runs: list[dict[str, str]]) -> str:
 
 def set_start(ada: Member, runs: list[dict[str, str]]) -> int:
     """Waits until all writers have their files, and returns the second in which they will begin."""
-
     for run in runs:
-        ada.until_logged(run["id"], "file is written", timeout=1800)
+        ada.until_logged(run["id"], "file is written", timeout=300)
     at_rest(15)
     start = int(time.time()) + 15
     for pod in ada.lab.kubectl(f"-n apps get pods {selector(runs)} -o name").split():
