@@ -9,7 +9,7 @@ from contextlib import suppress
 from threading import Lock
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.base.terminal_text import plain_lines
+from mlops_infra.client.base.terminal_text import Terminal
 from mlops_infra.client.page.reads import Reads
 from mlops_infra.client.runs.follow import running_pods
 from mlops_infra.client.runs.runs import Run
@@ -18,14 +18,16 @@ from mlops_infra.pod.common import log
 from mlops_infra.pod.common.tracking import LOG_PART, log_name
 from mlops_infra.pod.common.web import RequestError
 
-MOST_BYTES = 2**17
+MOST_CHARACTERS = 2**17
 MOST_LINES = 1000
+_PARTS_READ = (2, 16)
+"""How many last parts of a stored log are read: at first, and if progress bars leave too few lines of those."""
 UNWATCHED_SECONDS = 20
 """A pod's stream is closed when no tab has asked for it for so long."""
 
 
 class Tail:
-    """The last bytes of one pod's log. `size` is that of the whole log."""
+    """The last lines of one pod's log. `size` is that of the whole log."""
 
     def __init__(self, session: Session, folder: str) -> None:
         self.size = 0
@@ -35,7 +37,8 @@ class Tail:
         self._folder = folder
         self.has_failed = False
         """Whether the last attempt to connect to the pod has failed."""
-        self._content = b""
+        self._terminal = Terminal()
+        self._is_cut = False
         self._lock = Lock()
         self._stream: Future[None] | None = None
 
@@ -48,8 +51,11 @@ class Tail:
         size = (len(parts) - 1) * LOG_PART + int(parts[-1][1].get("file_size", 0))
         if size <= self.size:
             return
-        first = max(size - MOST_BYTES, self.size) // LOG_PART
-        content = b"".join(tracking.download(f"{self._folder}/{name}") for name, _ in parts[first:])
+        for count in _PARTS_READ:
+            first = max(len(parts) - count, self.size // LOG_PART)
+            content = b"".join(tracking.download(f"{self._folder}/{name}") for name, _ in parts[first:])
+            if first * LOG_PART <= self.size or _fills_the_view(content):
+                break
         self._add(first * LOG_PART, content)
 
     def follow(self, pod: str) -> None:
@@ -58,21 +64,23 @@ class Tail:
 
     def shown(self) -> Json:
         with self._lock:
-            content = self._content
+            lines = self._terminal.lines()
             size = self.size
-        lines = plain_lines(content)
-        is_cut = size > len(content)
+            is_cut = self._is_cut
         if is_cut and len(lines) > 1:
-            del lines[0]  # Its beginning is missing.
+            del lines[0]  # Its beginning may be missing.
         return {"text": "\n".join(lines[-MOST_LINES:]), "size": size, "is_cut": is_cut or len(lines) > MOST_LINES}
 
     def _add(self, offset: int, data: bytes) -> None:
         with self._lock:
             if offset > self.size:
-                self._content = b""
+                self._terminal = Terminal()
+                self._is_cut = True
                 self.size = offset
             new = data[self.size - offset :]
-            self._content = (self._content + new)[-MOST_BYTES:]
+            self._terminal.write(new)
+            # Neither the first line nor the empty one with the cursor is shown.
+            self._is_cut |= self._terminal.keep_end(MOST_LINES + 2, MOST_CHARACTERS)
             self.size += len(new)
 
     @property
@@ -94,6 +102,12 @@ class Tail:
                     offset += len(data)
         self.has_failed = not self.is_live
         self.is_live = False
+
+
+def _fills_the_view(content: bytes) -> bool:
+    terminal = Terminal()
+    terminal.write(content)
+    return terminal.keep_end(MOST_LINES, MOST_CHARACTERS)
 
 
 class Logs:
