@@ -35,6 +35,8 @@ class Holder:
     endpoint: str = ""
     is_endpoint: bool = False
     pod: str = ""
+    is_borrowed: bool = False
+    """Whether its GPUs are beyond its team's guarantee, so that it can be preempted."""
 
 
 @dataclass(slots=True)

@@ -11,7 +11,7 @@ from typing import Any
 
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, required_affinity, used_on_nodes
 from mlops_infra.kube.full_disks import why_disks_refuse
-from mlops_infra.kube.guarantees import PAUSED_UNTIL
+from mlops_infra.kube.guarantees import PAUSED_UNTIL, WORKLOAD
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
@@ -62,7 +62,7 @@ def queued_jobs(
         if holds(one, "Admitted"):
             reason = why_not_running(one.namespace, name, of_job[f"{one.namespace}/{name}"], nodes)
         else:
-            lack = why_no_room(template, count, nodes, used) or _last_answer(one)
+            lack = why_no_room(template, count, nodes, used) or _last_answer(one, template)
             reason = _why_held(one, name, queues) or _with_full_disks(lack, template, nodes)
             if holds(one, "Evicted") and (evicted := one.conditions["Evicted"])["reason"] == "Preempted":
                 reason = f"{evicted['message']}; {reason}"
@@ -99,9 +99,29 @@ def _with_full_disks(reason: str, pod: Pod, nodes: Sequence[Node]) -> str:
     return f"{full}; otherwise: {reason}" if any(matches(pod, node) for node in nodes) else full
 
 
+def _why_not_placed(pod: Pod, nodes: Sequence[Node]) -> str:
+    message = pod.conditions.get("PodScheduled", {}).get("message") or ""
+    if not (short := _among_requests(pod, re.findall(r"Insufficient ([\w./-]*\w)", message))):
+        return f"its pod has no node: {why_no_node(pod, nodes)}"
+    reason = _not_free(short)
+    if WORKLOAD in pod.annotations:
+        # Kueue gives the room of a stopped Job away at once, while its pods still save their files.
+        reason = f"it is next, and {reason} yet"
+    return _with_full_disks(reason, pod, nodes)
+
+
+def _among_requests(pod: Pod, names: Sequence[str]) -> Amounts:
+    return {name: amount for name, amount in requests_of(pod).items() if name in names}
+
+
+def _not_free(short: Amounts) -> str:
+    """Says in our words what Kueue or the scheduler has found too little of."""
+    return f"needs {' and '.join(_named(name, amount) for name, amount in short.items())}; no node has that free"
+
+
 def _why_not_started(pod: Pod, nodes: Sequence[Node]) -> str:
     if not pod.node:
-        return f"its pod has no node: {why_no_node(pod, nodes)}"
+        return _why_not_placed(pod, nodes)
     first = pod.status.get("initContainerStatuses") or ()
     for one in (*first, *(pod.status.get("containerStatuses") or ())):
         waiting = one.get("state", {}).get("waiting", {})
@@ -154,10 +174,13 @@ def why_no_room(pod: Pod, count: int, nodes: Iterable[Node], used: Mapping[str, 
     where = "no node that it can use" if is_choosy or pod.spec.get("nodeSelector") else "no node"
     needs = ", ".join(_named(name, amount) for name, amount in asked.items() if name != "pods")
     for rooms, state in ((whole, ""), (free, " free")):
+        shortages = []
         for name, amount in asked.items():
             if (most := max(room[name] for room in rooms)) < amount:
                 has = f"more than {amount_text(name, most)}" if most else "any"
-                return f"needs {_named(name, amount)}; {where} has {has}{state}"
+                shortages.append(f"needs {_named(name, amount)}; {where} has {has}{state}")
+        if shortages:
+            return "; it also ".join(shortages)
         fitting = sum(min(room[name] // amount for name, amount in asked.items()) for room in rooms)
         if not fitting:
             return f"needs {needs}; {where} has all of that{state}"
@@ -176,11 +199,14 @@ def _named(resource: str, amount: Decimal) -> str:
     return f"{text} GPU{plural} ({resource})" if "/gpu" in resource else f"{text} of {resource}"
 
 
-def _last_answer(workload: Object) -> str:
+def _last_answer(workload: Object, pod: Pod) -> str:
     message = workload.conditions.get("QuotaReserved", {}).get("message")
     if re.search("insufficient (unused )?quota for nvidia", message or ""):
         return "it would borrow GPUs while a team waits for its guaranteed ones"
     # The quota is never reached, so one of 0 is one that Kueue has not read since its start.
     if re.search(r"insufficient quota for (cpu|memory) .*maximum capacity \(0\)", message or ""):
         return "Kueue has not loaded its quotas yet"
+    # Kueue also counts the room that it has reserved for pods without a node.
+    if short := _among_requests(pod, re.findall(r'resource "([^"]+)": \d', message or "")):
+        return _not_free(short)
     return f"Kueue has found no room for it: {message}" if message else "Kueue has not considered it yet"

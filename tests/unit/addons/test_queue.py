@@ -23,6 +23,13 @@ from mlops_infra.terminal.console import Style
 GPU, HOST = "nvidia.com/gpu", "kubernetes.io/hostname"
 NOTES = {"kueue.x-k8s.io/podset-unconstrained-topology": "true", "kueue.x-k8s.io/workload": "job-train-1"}
 UNSCHEDULABLE = {"conditions": [{"type": "PodScheduled", "reason": "Unschedulable", "message": "0/2 nodes"}]}
+NO_GPU_YET = {
+    "conditions": [{"type": "PodScheduled", "message": f"0/1 nodes are available: 1 Insufficient {GPU}. More"}]
+}
+NO_CPUS_FOR_KUEUE = (
+    """couldn't assign flavors to pod set main: topology "hosts" doesn't allow to fit any of 1 pod(s). """
+    'Total nodes: 1; excluded: resource "cpu": 1'
+)
 
 
 def asking(requests, **spec):
@@ -103,6 +110,15 @@ def facts(one, *pods):
             ),
             "its pods were not ready in time too often, so it is not tried again; delete the Job and create it again",
         ),
+        (
+            workload(asking({"cpu": 5, GPU: 2})),
+            "needs 5 CPUs (cpu); no node has more than 4; "
+            "it also needs 2 GPUs (nvidia.com/gpu); no node has more than 1",
+        ),
+        (
+            workload(asking({"cpu": 1, GPU: 1}), 1, [{"type": "QuotaReserved", "message": NO_CPUS_FOR_KUEUE}]),
+            "needs 1 CPU (cpu); no node has that free",
+        ),
         (workload(asking({})), "Kueue has not considered it yet"),
     ],
 )
@@ -120,6 +136,10 @@ def waiting(kind, reason):
         ([pod(status={"phase": "Running"}), pod("", {"phase": "Failed"})], ""),
         ([], "it has no pod yet; if that lasts, `kubectl -n apps describe job train` says why"),
         ([pod(status={"phase": "Running"}), pod("", UNSCHEDULABLE)], "its pod has no node: 0/2 nodes"),
+        (
+            [pod("", NO_GPU_YET, requests={"cpu": 1, GPU: 1})],
+            "it is next, and needs 1 GPU (nvidia.com/gpu); no node has that free yet",
+        ),
         ([pod(status=waiting("containerStatuses", "ImagePullBackOff"))], "its image typo:1 cannot be pulled: no"),
         ([pod(status=waiting("initContainerStatuses", "ErrImagePull"))], "its image typo:1 cannot be pulled: no"),
         (

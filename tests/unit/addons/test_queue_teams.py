@@ -109,6 +109,21 @@ def test_borrowing_pauses_first_and_not_for_ever(clock):
     assert "young" not in json.dumps(api.published("mlops-queue")["queue"]), "other teams read the names of Jobs"
 
 
+def test_a_job_that_waits_for_the_pods_of_a_stopped_one_has_the_first_place():
+    stopped = pod("speech/stopped", 2, "a", deletionTimestamp="1")
+    objects = stopped + job("vision/later", 1, person="bob") + job("vision/next", 2, "a", really=[""], person="ada")
+    GpuWatch(SETTINGS).watch(api := StandInApi(), *split(objects))
+    queue = api.published("mlops-queue")["queue"]
+    assert [(entry["person"], entry["state"]) for entry in queue] == [("ada", "waiting"), ("bob", "waiting")]
+
+
+@pytest.mark.parametrize(("guarantees", "borrowed"), [(GUARANTEES, ["middle", "young"]), ({}, [])])
+def test_the_cards_say_which_gpus_are_borrowed(guarantees, borrowed):
+    GpuWatch(SETTINGS | {"guarantees": guarantees}).watch(api := StandInApi(), *split(FULL))
+    holders = [holder for card in api.published("mlops-queue")["cards"] for holder in card["holders"]]
+    assert [holder["pod"] for holder in holders if holder["is_borrowed"]] == borrowed
+
+
 def test_a_job_gets_its_person_and_a_short_grace():
     new = {"metadata": named("vision/x"), "spec": {"template": {"spec": asking(1, terminationGracePeriodSeconds=600)}}}
     values = [one["value"] for one in placement.prepare_job(new, "ada@example.org:0123abcd", SETTINGS)]

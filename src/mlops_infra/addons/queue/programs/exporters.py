@@ -1,7 +1,7 @@
 """Reads the figures of the GPUs from the exporter on each node."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -46,12 +46,14 @@ class Exporters:
         with ThreadPoolExecutor(16) as pool:
             self.metrics = dict(zip((node.name for node in asked), pool.map(_metrics_of, asked), strict=True))
 
-    def cards(self, nodes: Sequence[Object], pods: Sequence[Object]) -> list[Card]:
-        """Returns the GPUs as every team may know them."""
+    def cards(self, nodes: Sequence[Object], pods: Sequence[Object], borrowers: Collection[str]) -> list[Card]:
+        """Returns the GPUs as every team may know them. `borrowers` are the UIDs of pods."""
         now = time.monotonic()
         cards = cards_of(nodes, pods, self.metrics, self.settings["slices"], time.time())
         for card in cards:
-            card.holders = [replace(holder, id="", endpoint="") for holder in card.holders]
+            card.holders = [
+                replace(holder, id="", endpoint="", is_borrowed=holder.pod in borrowers) for holder in card.holders
+            ]
             key = (card.node, card.index)
             if card.holders or key not in self._held_at:
                 self._held_at[key] = now

@@ -56,25 +56,32 @@ class GpuWatch:
         return Shares(self.settings["gpu"], self.settings["guarantees"], workloads, pods, hours)
 
     def board(self, shares: Shares, due: Sequence[Consumer], nodes: Sequence[Object], pods: list[Object]) -> Json:
-        running = shares.with_gpus("served", "guaranteed", "borrowed")
+        # Kueue admits a Job as soon as another is stopped, but the scheduler waits for the end of that one's pods.
+        starting = [job for job in shares.with_gpus("guaranteed", "borrowed") if job.without_room]
+        running = [one for one in shares.with_gpus("served", "guaranteed", "borrowed") if one not in starting]
         waiting = islice(shares.next_in_line(self.settings["weights"]), _LISTED)
+        queue = [_entry(consumer, consumer.state) for consumer in running]
+        queue += (_entry(job, "waiting") for job in (*starting, *waiting))
+        # Without guarantees nobody is preempted.
+        borrowing = shares.with_gpus("borrowed") if shares.guarantees else []
+        borrowers = {pod.metadata["uid"] for job in borrowing for pod in job.pods}
         return {
             "guarantees": shares.guarantees,
-            "queue": [_entry(consumer) for consumer in (*running, *waiting)],
+            "queue": queue,
             "used": used_on_nodes(pods),
             "platform": used_on_nodes(filter(is_of_platform, pods)),
             "due": [consumer.source.labels.get(JOB_UID, "") for consumer in due],
-            "cards": [asdict(card) for card in self.exporters.cards(nodes, pods)],
+            "cards": [asdict(card) for card in self.exporters.cards(nodes, pods, borrowers)],
             # In whole minutes, so that it is seldom the only change.
             "time": int(time.time()) // 60 * 60,
         }
 
 
-def _entry(consumer: Consumer) -> Json:
+def _entry(consumer: Consumer, state: str) -> Json:
     return {
         "team": consumer.team,
         "person": person_of(consumer.template),
         "gpus": consumer.gpus,
-        "state": consumer.state,
+        "state": state,
         "job": consumer.source.labels.get(JOB_UID, ""),
     }
