@@ -162,13 +162,29 @@ def test_the_quota_of_an_earlier_file_is_only_that_of_the_bucket(server):
     assert not server.room.refusal(f"{RUN}/new", 2**30)
 
 
+MLFLOW_TABLES = """
+    CREATE TABLE experiments (experiment_id, workspace);
+    CREATE TABLE runs (run_uuid, name, user_id, lifecycle_stage, experiment_id);
+    CREATE TABLE tags (run_uuid, key, value);
+    CREATE TABLE logged_models (model_id, source_run_id);
+    INSERT INTO experiments VALUES (1, 'vision'), (2, 'default');
+"""
+
+
+def test_usage_books_the_runs_that_a_program_starts_to_its_person(server):
+    server.database.executescript(f"""{MLFLOW_TABLES}
+        INSERT INTO runs VALUES ('a', '', '', 'active', 1), ('b', '', 'schedules+vision+1', 'active', 1),
+            ('c', '', 'ada+vision+9d9b075c', 'active', 1);
+        INSERT INTO tags VALUES ('a', 'mlflow.user', 'ada'), ('a', 'mlops.id', 'a1'), ('a', 'mlops.kind', 'run'),
+            ('b', 'mlops.id', 'a1');
+    """)
+    for run in "bc":
+        server.upload(f"workspaces/vision/1/{run}/artifacts/file", 10)
+    assert usage_of(server.room, "vision")["people"] == {"ada": 220}
+
+
 def test_usage_counts_a_model_for_its_run_and_names_no_run_of_another_workspace(server):
-    server.database.executescript("""
-        CREATE TABLE experiments (experiment_id, workspace);
-        CREATE TABLE runs (run_uuid, name, user_id, lifecycle_stage, experiment_id);
-        CREATE TABLE tags (run_uuid, key, value);
-        CREATE TABLE logged_models (model_id, source_run_id);
-        INSERT INTO experiments VALUES (1, 'vision'), (2, 'default');
+    server.database.executescript(f"""{MLFLOW_TABLES}
         INSERT INTO runs VALUES ('a', 'first', '', 'active', 1), ('b', 'other', 'bob', 'active', 2);
         INSERT INTO tags VALUES ('a', 'mlflow.user', 'ada'), ('a', 'mlops.id', 'train-1');
         INSERT INTO logged_models VALUES ('m-1', 'a');

@@ -22,14 +22,28 @@ _RUNS = """
     ORDER BY used.bytes DESC, 1
 """
 """A model counts for the run that has logged it."""
+_SUBMITTERS = """
+    SELECT id.value, person.value FROM tags AS kind
+    JOIN runs ON runs.run_uuid = kind.run_uuid
+    JOIN experiments ON experiments.experiment_id = runs.experiment_id AND experiments.workspace = :workspace
+    JOIN tags AS id ON id.run_uuid = kind.run_uuid AND id.key = 'mlops.id'
+    JOIN tags AS person ON person.run_uuid = kind.run_uuid AND person.key = 'mlflow.user'
+    WHERE kind.key = 'mlops.kind'
+"""
+"""The person of each run of `mlops`. The MLflow runs that its program starts have its id, but a login as their user."""
 
 
 def usage_of(room: Room, workspace: str) -> Json:
-    """Raises UnknownError."""
-    runs = [
-        {"id": id_, "mlflow_run": run, "name": name, "person": who, "deleted": stage == "deleted", "bytes": int(size)}
-        for run, id_, name, who, stage, size in room.sizes.sql(_RUNS, workspace=workspace)
-    ]
+    """Returns the sums of a workspace, and its largest runs. Raises UnknownError."""
+    submitters = dict(room.sizes.sql(_SUBMITTERS, workspace=workspace))
+    runs = []
+    for run, id_, name, user, stage, size in room.sizes.sql(_RUNS, workspace=workspace):
+        # A login has the form PERSON+TEAM+ID.
+        person = submitters.get(id_) or user.partition("+")[0]
+        is_deleted = stage == "deleted"
+        runs.append(
+            {"id": id_, "mlflow_run": run, "name": name, "person": person, "deleted": is_deleted, "bytes": int(size)}
+        )
     people: Counter[str] = Counter()
     for run in runs:
         people[run["person"]] += run["bytes"]
