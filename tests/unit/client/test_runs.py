@@ -50,6 +50,15 @@ def test_the_home_folder_is_left_to_the_keeper_too(platform, client, monkeypatch
     assert client.get(run).state == "saving"
 
 
+def test_a_run_keeps_its_name_while_only_its_note_tells_of_it(platform, client, monkeypatch):
+    monkeypatch.setattr(results_lifecycle, "_STORED_BY_THE_POD", 0)
+    run = client.run(["sh", "-c", "echo 1 >../model"], Options(image="debian", name="bert"))
+    platform.run_pod(run)
+    del platform.kubernetes[f"jobs/{run.job}"]
+    saving = client.get(run.id)
+    assert (saving.state, saving.name) == ("saving", "bert")
+
+
 def test_a_failure_is_diagnosed_and_not_retried(platform, client):
     run = start(client, "echo ModuleNotFoundError; exit 7")
     assert platform.run_pod(run) == 7

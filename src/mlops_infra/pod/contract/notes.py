@@ -45,11 +45,13 @@ class Origin:
     generation: int
     logs: str
     """The folder of this pod's log in the store."""
+    name: str = ""
 
     @classmethod
     def of(cls, values: dict[str, Any]) -> Origin:
         """Reads what any release has written."""
-        return cls(**{field.name: values[field.name] for field in fields(cls)})
+        complete = {"name": "", **values}
+        return cls(**{field.name: complete[field.name] for field in fields(cls)})
 
 
 @dataclass(frozen=True)

@@ -346,6 +346,7 @@ def _origin_of(order: Order, job: Job) -> Origin:
     return Origin(
         **order.identity.shown,
         kind=order.recipe.kind,
+        name=order.recipe.name,
         command="",  # The keepers of all nodes read the notes.
         nodes=order.recipe.nodes,
         submitted=created,
