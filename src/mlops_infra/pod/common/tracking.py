@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+import math
 import posixpath
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -20,11 +22,15 @@ EXIT_CODE = "mlops.exit_code"
 """The tag of a run whose program has ended. It outlasts the Job."""
 IDLE_TAG = "mlops.stopped_as_idle"
 """The tag of a run that was stopped because its GPUs were idle, with the reason."""
+PROBLEM_TAG = "mlops.problem"
+REMEDY_TAG = "mlops.remedy"
+"""The tags with the texts of a run's `Result`. They outlast the Job."""
 DAMAGED_CODE = "mlops.damaged_code"
 """The tag of a run whose stored code was changed or incomplete. The next submission then sends all of its own."""
 PROOF_TAG = "mlops.proof"
 """The tag with a run's `Identity.proof`. A stored run may have none."""
 PROOF_HEADER = "Mlops-Proof"
+_LONGEST_TAG = 5000
 _ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"
 
 
@@ -35,6 +41,19 @@ def artifact_path(uri: str) -> str:
 
 def tags_of(run: Json) -> dict[str, str]:
     return {tag["key"]: tag["value"] for tag in run["data"].get("tags", ())}
+
+
+def metric_value(metric: Json) -> float:
+    """Returns the value of a point. MLflow's database stores infinity as the largest float."""
+    value = float(metric.get("value", 0))
+    return math.copysign(math.inf, value) if abs(value) == sys.float_info.max else value
+
+
+def keep_problem(tracking: Tracking, run: str, problem: str, remedy: str) -> None:
+    """Lets MLflow tell why a run has failed, and what helps, after its Job is gone. Raises RequestError."""
+    for key, text in {PROBLEM_TAG: problem, REMEDY_TAG: remedy}.items():
+        if text:
+            tracking.post("runs/set-tag", run_id=run, key=key, value=text[:_LONGEST_TAG])
 
 
 def experiment_ids(tracking: Tracking) -> list[str]:

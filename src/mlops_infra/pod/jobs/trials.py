@@ -10,7 +10,7 @@ from functools import partial
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.metric_names import programs_metrics
-from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, experiment_ids, listed_in_pages, tags_of
+from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, experiment_ids, listed_in_pages, metric_value, tags_of
 from mlops_infra.pod.contract.jobs import PARENT_TAG
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.children import derived_id
@@ -69,7 +69,7 @@ def read_trials(tracking: Tracking, sweep_id: str, all_values: Sequence[dict[str
         tags = tags_of(run)
         if not (trial := trials.get(tags.get("mlops.id", ""))):
             continue
-        metrics = {metric["key"]: float(metric["value"]) for metric in run["data"].get("metrics", ())}
+        metrics = {metric["key"]: metric_value(metric) for metric in run["data"].get("metrics", ())}
         trial = replace(trial, metrics=trial.metrics | programs_metrics(metrics))
         if "mlops.kind" in tags:
             exit_code = int(tags[EXIT_CODE]) if EXIT_CODE in tags else None
