@@ -56,6 +56,22 @@ class Tab:
         self._wait_until_loaded()
         return self._page.evaluate("window.loadedAfter") / 1000
 
+    def open_beside(self, url):
+        """Opens an address in a second tab of this profile until that has loaded."""
+        other = self._page.context.new_page()
+        other.goto(url)
+        other.locator("main[aria-busy=false]").wait_for()
+        other.close()
+
+    def resize(self, width):
+        self._page.set_viewport_size({"width": width, "height": 1000})
+
+    def evaluate(self, script):
+        return self._page.evaluate(script)
+
+    def screenshot(self, file):
+        self._page.screenshot(path=file, full_page=True)
+
     def leave(self):
         self._page.goto("about:blank")
 

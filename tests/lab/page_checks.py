@@ -93,7 +93,9 @@ def check_ended_runs(tab, ps):
         shown = {row["key"]: row["State"] for row in tab.rows("Ended")}
         ended = [run for run in ps("--all")["runs"] if run["state"] in ("finished", "failed")]
         assert ended
-        states = {run["id"]: f"{run['state']} ({run['exit_code']})".removesuffix(" (0)") for run in ended}
+        states = {
+            run["id"]: f"{run['state']} (exit code {run['exit_code']})".removesuffix(" (exit code 0)") for run in ended
+        }
         return {id_: shown.get(id_) for id_ in states}, states
 
     tab.visit("runs")

@@ -140,7 +140,7 @@ def test_a_sweep_a_schedule_an_endpoint_and_usage(ada, tab):
     try:
         ada("serve", *ONE_REPLICA, "--port=8000", "--", "python", "-m", "http.server")
         assert checks.sorted_column(tab, sweep["id"], "n") == [["1", "2", "10"], ["10", "2", "1"]]
-        assert [row["State"] for row in tab.rows("Runs")] == ["finished", "finished", "failed (1)"]
+        assert [row["State"] for row in tab.rows("Runs")] == ["finished", "finished", "failed (exit code 1)"]
         checks.check_ended_runs(tab, ps_of(ada))
         listed = ada.json("ps")
         tab.visit("schedules")

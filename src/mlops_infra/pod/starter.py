@@ -25,6 +25,7 @@ from mlops_infra.pod.contract.jobs import (
     SCHEDULE_TAG,
     STARTS,
     TIMED_OUT,
+    WAS_STOPPED,
     exit_code_of,
     has_ended,
     why_stopped_as_idle,
@@ -145,7 +146,7 @@ class Starter:
         run = None if self._has_seen_job else self._recorded()
         if run and run["info"]["status"] in ("FINISHED", "FAILED"):
             return Result(int(tags_of(run).get(EXIT_CODE, run["info"]["status"] == "FAILED")))
-        return Result(1, "It was stopped.")
+        return Result(1, WAS_STOPPED)
 
     def _unnoticed_failure(self, inner: list[Json]) -> Result | None:
         """Returns that of an inner run for which the script has not waited."""

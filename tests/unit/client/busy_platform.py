@@ -19,6 +19,7 @@ from mlops_infra.client.base.login import NEW_GRANT, Login
 from mlops_infra.client.base.session import ForbiddenError
 from mlops_infra.client.page.app import create_app
 from mlops_infra.client.page.server import listen, server_for
+from mlops_infra.client.runs.runs import ENDPOINT_TAG
 from mlops_infra.kube.cards import Card, Holder
 from mlops_infra.pod.common.tracking import LOG_PART, log_name, tags_of
 from mlops_infra.pod.contract.endpoints import ENDPOINT, PREVIOUS, SERVES
@@ -72,11 +73,13 @@ class SearchableMlflow(StandInMlflow):
         return sums | {"artifacts": 1038 * GIB, "people": people, "largest_runs": largest}
 
     def get(self, endpoint, **query):
-        if endpoint != "metrics/get-history-bulk-interval":
+        if endpoint != "metrics/get-history":
             return super().get(endpoint, **query)
         self._request("GET", endpoint)
-        points = self.points[query["run_ids"], query["metric_key"]]
-        return {"metrics": points[:: -math.ceil(len(points) / query["max_results"])][::-1]}
+        points = self.points[query["run_id"], query["metric_key"]]
+        start = int(query.get("page_token", 0))
+        end = start + query["max_results"]
+        return {"metrics": points[start:end], "next_page_token": str(end) if end < len(points) else ""}
 
     def post(self, endpoint, **fields):
         if not endpoint.endswith("/search"):
@@ -97,7 +100,9 @@ def _meets(run, field, operator, value):
     found = tags_of(run).get(field.split("`")[1])
     if operator == "=":
         return found == value[1:-1]
-    pattern = re.escape(value[1:-1]).replace("%", ".*").replace("_", ".")
+    # As in PostgreSQL, a backslash takes the meaning from a wildcard.
+    parts = re.findall(r"\\?.", value[1:-1])
+    pattern = "".join({"%": ".*", "_": "."}.get(part, re.escape(part[-1])) for part in parts)
     return found is not None and re.fullmatch(f"(?is){pattern}", found)
 
 
@@ -262,7 +267,21 @@ class BusyPlatform:
         template = {"metadata": {"labels": {PROGRAMS: RELEASE}, "annotations": {ORDER: json.dumps(order)}}}
         spec = {"schedule": every, "timeZone": "Europe/Berlin", "suspend": is_paused}
         self._put("cronjobs", name, {SCHEDULE: name}, spec=spec | {"jobTemplate": {"spec": {"template": template}}})
-        self._put("jobs", f"start-{name}", {STARTS: name}, {RESULT: result.to_json()}, 30_000, status={})
+        annotations = {RESULT: result.to_json()} if result else {}
+        return self._put(
+            "jobs",
+            f"start-{name}",
+            {STARTS: name},
+            annotations,
+            30_000,
+            spec={"template": {"spec": {}}},
+            status={"ready": 1},
+        )
+
+    def add_release(self, endpoint, result, age=600):
+        order = self.add_job("uvicorn app:app", age=age, kind="release", tags={ENDPOINT_TAG: endpoint}, result=result)
+        self.kubernetes[f"jobs/{order.job_name}"]["metadata"]["labels"][ENDPOINT] = endpoint
+        return order.identity.id
 
     def fill(self, ended=130):
         """Adds a day's work. `training` is a run of Ada's with a log, metrics and files."""
@@ -326,6 +345,11 @@ class BusyPlatform:
             for index, (load, holders) in enumerate(listed):
                 figures = (load, int(70 * GIB * load), 80 * GIB, holders, bool(load and not holders))
                 self.board["cards"].append(asdict(Card(node, index, "NVIDIA-H100-80GB-HBM3", True, False, *figures)))
+
+    def log_in(self, monkeypatch):
+        """Makes the commands of `mlops` use this platform."""
+        monkeypatch.setattr("mlops_infra.client.base.login.current", lambda: self.session.login)
+        monkeypatch.setattr("mlops_infra.client.base.session.Session", lambda _: self.session)
 
     @contextmanager
     def served(self):

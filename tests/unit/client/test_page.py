@@ -23,12 +23,18 @@ from stored_runs import commit
 from mlops_infra.client import main
 from mlops_infra.client.page import files, log_tail, parts, reads
 from mlops_infra.client.page.assets import STATIC, static_files
+from mlops_infra.client.runs.runs import ENDPOINT_TAG
 from mlops_infra.errors import UnreachableError
+from mlops_infra.pod.common import tracking
 from mlops_infra.pod.common.tracking import LOG_PART
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import PARENT_TAG
+from mlops_infra.pod.contract.order import Result
+from mlops_infra.pod.jobs.children import derived_id
+from mlops_infra.pod.jobs.schedule import HAS_STARTED, run_id_of
 
-OF_ALL = ("grant", "cards", "queue", "runs", "history", "schedules", "endpoints", "hours?days=30", "storage")
-OF_A_RUN = ("", "/log", "/metrics", "/files")
+OF_ALL = ("grant", "cards", "queue", "runs", "history", "schedules", "endpoints", "hours?days=30", "storage", "weights")
+OF_A_RUN = ("", "/log", "/metrics", "/files", "/logged")
 
 
 class Clock:
@@ -56,8 +62,8 @@ class Tab:
     def error(self, path, method="GET"):
         return self.answer(path, method).json()["error"]["brief"]
 
-    def later(self):
-        self._clock.now += 100
+    def later(self, seconds=100):
+        self._clock.now += seconds
 
 
 @pytest.fixture
@@ -119,21 +125,106 @@ def test_the_browser_may_run_only_our_scripts_and_those_write_no_markup(tab):
 
 def test_it_has_the_runs_and_the_queue_of_ps(busy, tab, monkeypatch, capsys):
     busy.fill(ended=1)
-    monkeypatch.setattr("mlops_infra.client.base.login.current", lambda: busy.session.login)
-    monkeypatch.setattr("mlops_infra.client.base.session.Session", lambda _: busy.session)
+    busy.log_in(monkeypatch)
 
     def ps(*options):
         assert main.run(["ps", "--json", *options]) == 0
         return json.loads(capsys.readouterr().out)
 
-    assert tab.data("runs")["runs"] == ps()["runs"]
+    assert tab.data("runs")["runs"] == [run | {"work": run["command"]} for run in ps()["runs"]]
     assert tab.data("schedules") == ps()["schedules"]
     assert tab.data("queue")["queue"] == ps("--all")["queue"]
+    assert tab.data("queue")["teams"] == ps("--all")["teams"]
+    assert tab.data("queue")["teams"][1] == {"team": "speech", "guaranteed": 8, "in_use": 0, "waiting_for": 4}
     for shown, listed in zip(tab.data("endpoints"), ps()["endpoints"], strict=True):
         assert listed.items() <= shown.items() and len(shown["versions"]) == len(shown["pods"]) == 2
     trials = tab.data(f"runs/{busy.sweep.identity.id}/trials")
     assert Counter(row["state"] for row in trials) == {"finished": 8, "running": 1, "waiting": 1, "not started": 2}
     assert trials[0]["metrics"]["loss"] == "nan"
+
+
+@pytest.fixture
+def ps_text(busy, monkeypatch, capsys):
+    busy.log_in(monkeypatch)
+
+    def read():
+        assert main.run(["ps"]) == 0
+        return " ".join(capsys.readouterr().out.split())
+
+    return read
+
+
+def test_a_schedule_has_the_state_of_its_run(busy, tab, ps_text):
+    def present():
+        tab.later()
+        return [tab.data("schedules")[0]["present"][key] for key in ("state", "reason")]
+
+    starter = busy.add_schedule("nightly", "@daily", None)
+    assert present() == ["waiting", "its run is not submitted yet"]
+    starter["status"] = {}
+    assert present() == ["waiting", "it has no pod yet"]
+    starter["metadata"]["annotations"][HAS_STARTED] = "true"
+    order = busy.add_job(id_=run_id_of(starter), waits="needs 2 CPUs")
+    assert present() == ["waiting", "needs 2 CPUs"]
+    assert f"{order.identity.id} is waiting none yet sh nightly.sh needs 2 CPUs" in ps_text()
+    busy.add_job(id_=run_id_of(starter))
+    assert present() == ["running", ""]
+
+
+@pytest.mark.parametrize("problem", ["It was stopped.", "It was stopped because its GPUs had been idle for 60 min."])
+def test_a_scheduled_run_that_was_stopped_has_not_failed(busy, tab, ps_text, problem):
+    busy.add_schedule("nightly", "@daily", Result(1, problem))
+    assert tab.data("schedules")[0]["last"]["state"] == "stopped" and " stopped, began" in ps_text()
+
+
+def test_the_run_that_sets_up_a_schedule_says_so(busy, tab):
+    busy.add_ended(kind="schedule", name="nightly")
+    assert tab.data("history")["runs"][0]["work"] == "set up the schedule nightly"
+
+
+def test_an_endpoint_names_a_failed_release_until_the_next(busy, tab, ps_text):
+    busy.add_endpoint("shop", "models:/shop", 1, 1)
+    id_ = busy.add_release("shop", Result(1, "The new version is rejected: it fails.\nIts log"))
+    notice = f"the release {id_} has failed. The new version is rejected: it fails."
+    assert notice in tab.data("endpoints")[0]["notices"] and notice in ps_text()
+    busy.add_release("shop", Result(0), age=5)
+    assert "has failed" not in ps_text()
+
+
+def test_a_run_keeps_its_reason_and_remedy_when_its_job_is_gone(busy, tab):
+    identity = busy.add_ended(status="FAILED").identity
+    tracking.keep_problem(busy.mlflow, identity.run, "It ran out of memory.", "--memory 64G")
+    run = tab.data(f"runs/{identity.id}")
+    assert (run["reason"], run["remedy"]) == ("It ran out of memory.", "--memory 64G")
+
+
+def test_what_was_logged_to_mlflow_is_listed_without_our_own_files(busy, tab):
+    order = busy.add_ended()
+    commit(busy.mlflow, order.identity.artifacts, {"a": b"saved"})
+    busy.store_log(order, b"log")
+    busy.mlflow[f"{order.identity.artifacts}/plots/roc.png"] = b""
+    busy.mlflow.runs[0]["outputs"] = {"model_outputs": [{"model_id": "m-1"}]}
+    tags = [{"key": "mlops.id", "value": order.identity.id}]
+    inner = busy.mlflow.post("runs/create", experiment_id="1", run_name="fold", start_time=0, tags=tags)["run"]
+    busy.mlflow[f"1/{inner['info']['run_id']}/artifacts/logs"] = b""
+    logged = [(entry["name"], entry["kind"], entry["source"]) for entry in tab.data(f"runs/{order.identity.id}/logged")]
+    assert logged == [("plots", "folder", ""), ("m-1", "model", ""), ("logs", "file", "fold")]
+
+
+def test_the_rows_of_storage_add_up_and_each_poll_gets_new_figures(busy, tab):
+    storage = tab.data("storage")
+    assert sum(size for _, size in storage["shares"]) == storage["artifacts"]
+    busy.mlflow.requests.clear()
+    tab.later(29)
+    tab.data("storage")
+    assert busy.mlflow.requests.total() == 1
+
+
+def test_the_view_of_the_gpus_reads_the_queue_once(busy, tab):
+    busy.fill(ended=1)
+    for path in ("cards", "queue", "runs"):
+        tab.data(path)
+    assert busy.kubernetes.requests.count("GET configmaps/mlops-queue") == 1
 
 
 def test_a_queue_that_has_fallen_silent_is_noticed(busy, tab):
@@ -196,6 +287,16 @@ def test_the_search_has_names_people_commands_and_ids(busy, tab):
         assert [run["id"] for run in tab.data(f"history?q={text}")["runs"]] == [other]
 
 
+def test_the_search_has_endpoints_and_no_wildcards(busy, tab):
+    release = busy.add_ended(kind="release", tags={ENDPOINT_TAG: "shop"}).identity.id
+    odd = busy.add_ended("train_it 5% (a)", age=9000).identity.id
+    for _ in range(60):
+        busy.add_ended("train-it 50 [a]")
+    for text, id_ in {"shop": release, "train_it": odd, "%25": odd, "_": odd}.items():
+        assert [run["id"] for run in tab.data(f"history?q={text}")["runs"]] == [id_]
+    assert [run["id"] for page in pages_of(tab, "q=(a)") for run in page] == [odd]
+
+
 def test_a_run_without_a_known_job_is_not_called_stopped(busy, tab):
     busy.add_ended(status="RUNNING", age=1)
     busy.add_ended(status="RUNNING")
@@ -214,6 +315,48 @@ def test_of_a_huge_log_only_the_last_parts_are_read(busy, tab):
     tab.later()
     assert tab.data(f"runs/{order.identity.id}/log") == log
     assert busy.mlflow.requests["GET"] == 2
+
+
+@pytest.mark.parametrize("updates", [1500, 15_000])
+@pytest.mark.parametrize("is_live", [True, False])
+def test_progress_bars_push_no_lines_out_of_the_log(busy, tab, updates, is_live):
+    bar = "".join(f"\r{'█' * 30} {step + 1}/{updates}" for step in range(updates))
+    content = "".join(f"epoch {epoch}\n{bar}\n" for epoch in range(3)).encode() + b"done\n"
+    order = busy.add_job() if is_live else busy.add_ended()
+    if is_live:
+        busy.add_pod(order).extend(content)
+    else:
+        busy.store_log(order, content)
+    while "done" not in (log := tab.data(f"runs/{order.identity.id}/log"))["text"]:
+        tab.later()
+    last = f"{'█' * 30} {updates}/{updates}"
+    assert log["text"].split("\n") == ["epoch 0", last, "epoch 1", last, "epoch 2", last, "done"] and not log["is_cut"]
+
+
+def test_a_long_metric_keeps_its_spikes_and_is_read_once(busy, tab):
+    order = busy.add_ended()
+    values = [1.0] * 23_000
+    values[1001] = 50
+    values[1002] = -50
+    values[12_345] = sys.float_info.max
+    busy.log_metric(order, "loss", values)
+    path = f"points?run={order.identity.run}&key=loss&last="
+    curve = tab.data(f"{path}1")
+    by_step = {step: value for step, _, value in curve["points"]}
+    assert {0: 1, 1001: 50, 1002: -50, 12_345: "inf", 22_999: 1}.items() <= by_step.items()
+    assert curve["count"] == 23_000 and 400 < len(by_step) < 1000
+    busy.log_metric(order, "loss", [*values, 7])
+    busy.mlflow.requests.clear()
+    points = tab.data(f"{path}2")["points"]
+    assert {50, 7} < {value for *_, value in points} and busy.mlflow.requests.total() == 1
+
+
+def test_infinity_is_not_a_large_number(busy, tab):
+    sweep = busy.add_sweep().identity.id
+    trial = busy.add_ended(id_=derived_id(sweep, 11), tags={PARENT_TAG: sweep})
+    busy.log_metric(trial, "loss", [-sys.float_info.max])
+    assert tab.data(f"runs/{sweep}/trials")[11]["metrics"] == {"loss": "-inf"}
+    assert tab.data(f"runs/{trial.identity.id}/metrics")["metrics"][0]["last"][2] == "-inf"
 
 
 def test_the_log_is_that_of_rank_0_in_the_last_attempt_unless_one_is_chosen(busy, tab):
@@ -319,6 +462,7 @@ def test_a_grant_that_has_ended_gets_nothing_that_was_read_before(busy, tab, how
     for path in every_part(busy):
         answer = tab.answer(path)
         assert answer.status_code == 403 and answer.json().keys() == {"error"} and "mlops login" in answer.text
+        assert how in answer.json()["error"]["brief"]
 
 
 def test_an_operator_stops_a_sweep_with_its_runs_and_a_viewer_nothing(busy, tab):
@@ -328,7 +472,7 @@ def test_an_operator_stops_a_sweep_with_its_runs_and_a_viewer_nothing(busy, tab)
     assert "does not allow" in tab.error(f"runs/{id_}/stop", "POST") and tab.data("runs")["runs"]
     busy.role = "operator"
     assert [run["state"] for run in tab.data(f"runs/{id_}/stop", "POST")] == ["stopped"] * 3
-    assert tab.data("runs") == {"runs": [], "in_sweeps": []}
+    assert tab.data("runs") == {"runs": [], "in_sweeps": [], "failed_releases": []}
 
 
 def test_bad_requests_are_explained(tab):
@@ -353,7 +497,7 @@ main.main()
 def test_the_browser_gets_the_token_through_a_private_file_and_a_signal_ends_it_all(tmp_path, ending):
     (tmp_path / "login").mkdir()
     words = ["env", "--default-signal=INT", sys.executable, "-c", ON_STAND_INS, "ui"]
-    variables = os.environ | {"PYTHONPATH": str(Path(__file__).parent)}
+    variables = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
     with subprocess.Popen(words, env=variables, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
             url = process.stdout.readline().strip()

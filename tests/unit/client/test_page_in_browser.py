@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import sys
 from threading import Event
 
 import page_checks as checks
@@ -9,9 +10,12 @@ import pytest
 from busy_platform import MARKUP, BusyPlatform
 from stand_in_store import AWAY
 
-from mlops_infra.client import api, main
+from mlops_infra.client import main
+from mlops_infra.client.page import parts
 from mlops_infra.client.page.server import redirect_file
+from mlops_infra.client.serving.weights_usage import Copy
 from mlops_infra.errors import UnreachableError
+from mlops_infra.pod.contract.order import Result
 
 pytestmark = [pytest.mark.tools, pytest.mark.long]
 VIEWS = ("gpus", "runs", "schedules", "endpoints", "usage")
@@ -42,8 +46,7 @@ def tab(browser, busy):
 
 @pytest.fixture
 def ps(busy, monkeypatch, capsys):
-    monkeypatch.setattr(api, "current", lambda: busy.session.login)
-    monkeypatch.setattr(api, "Session", lambda _: busy.session)
+    busy.log_in(monkeypatch)
 
     def listed(*options):
         assert main.run(["ps", "--json", *options]) == 0
@@ -87,6 +90,97 @@ def test_tab_reaches_the_plots_below_the_window(tab, busy):
         tab.wait_for(f"figure[aria-label=score_{number:02}] .area")
         tab.press("Tab")
         tab.wait_for(f"figure[aria-label=score_{number:02}] .area:focus")
+
+
+def test_plots_have_gaps_spikes_and_plain_axes(tab, busy):
+    order = busy.add_ended()
+    busy.log_metric(order, "gap", [1, 2, sys.float_info.max, 3, 4])
+    busy.log_metric(order, "constant", [3] * 5)
+    busy.log_metric(order, "huge", [-1e308, 1.7e308])
+    busy.log_metric(order, "spike", [100 if step == 1234 else 1 for step in range(3000)])
+    tab.visit(f"runs/{order.identity.id}/metrics")
+    assert tab.attribute("figure[aria-label=gap] path.line", "d").count("M") == 2
+    assert tab.attribute("figure[aria-label=huge] path.line", "d") == "M0.00 100.00h0L100.00 0.00"
+    assert tab.texts("figure[aria-label=constant] .ticks span") == ["4", "3", "2"]
+    assert tab.texts("figure[aria-label=spike] .ticks span")[0] == "100"
+    assert "extremes of 3,000 points" in tab.texts("figure[aria-label=spike] .axis")[0]
+
+
+def test_the_pointer_redraws_only_its_plot(tab, busy):
+    tab.visit(f"runs/{busy.training.identity.id}/metrics")
+    move = """() => {
+        const figure = document.querySelector("figure[aria-label=accuracy]");
+        figure.querySelector(".area").dispatchEvent(new PointerEvent("pointermove", {clientX: 0}));
+        return figure.querySelector(".axis").textContent;
+    }"""
+    # A redraw of the page would come only after this script.
+    assert tab.evaluate(move) == "step 0: 0.02"
+
+
+def test_all_who_wait_are_counted_and_a_card_says_all_about_its_holder(tab, busy):
+    busy.add_job(waits="needs 2 CPUs")
+    busy.board["cards"][-1]["holders"][0] |= {"person": "gita.subramanian@example.org", "is_borrowed": True}
+    checks.until_equal(lambda: (tab.visit("gpus") and len(tab.rows("Queue")), 4), 10)
+    assert tab.rows("Queue")[-1]["Team"] == "apps" and tab.texts(".figures div:has-text('Waiting') strong") == ["4"]
+    assert tab.texts(".card:has-text('gita') .tag") == ["borrowed"]
+    assert tab.evaluate(
+        "[...document.querySelectorAll('.holder > *')].every(one => one.scrollWidth <= one.clientWidth)"
+    )
+
+
+def test_the_gpus_are_dated_when_only_the_runs_are_out_of_date(tab, busy):
+    def fail_for_notes(_, what):
+        if "unsaved" in what:
+            raise UnreachableError("The Kubernetes API does not answer")
+
+    busy.kubernetes.before = fail_for_notes
+    checks.until_equal(lambda: (len(tab.texts(".stale .nodes, section[aria-label=Queue] .stale")), 2), 15)
+    tab.wait_for("section[aria-label=Queue] .notice", "This is as of")
+
+
+def test_failed_releases_leave_a_trace_and_name_their_exit_code(tab, busy):
+    rejected = busy.add_release("defects", Result(1, "It is rejected."))
+    first = busy.add_release("new", Result(3, "It did not start."))
+    expected = [
+        f"The release {first} of new has failed. It did not start.",
+        f"the release {rejected} has failed. It is rejected. See its log",
+    ]
+    tab.visit("endpoints")
+    checks.until_equal(lambda: (tab.texts(".notice:has-text('has failed')"), expected), 10)
+    tab.visit(f"runs/{first}")
+    assert tab.texts(".heading .badge") == ["failed (exit code 3)"]
+
+
+def test_the_way_back_keeps_the_search_for_an_endpoint(tab, busy):
+    busy.add_release("shop", None)
+    tab.visit("runs?q=shop")
+    checks.until_equal(lambda: (len(tab.rows("Active")), 1), 10)
+    tab.click("link", "shop")
+    tab.focus("a.back")
+    tab.press("Enter")
+    assert tab.attribute("input.search", "value") == "shop"
+
+
+def test_usage_has_all_of_the_command_also_in_a_narrow_window(tab, monkeypatch):
+    monkeypatch.setattr(parts, "list_copies", lambda _: [Copy("s3://b/weights/qwen", 2**30, [])])
+    tab.resize(400)
+    tab.visit("usage")
+    expected = (
+        "operator in apps",
+        "Largest runs",
+        "(code, served versions and others)",
+        "s3://b/weights/qwen/",
+        "no team",
+    )
+    assert [text for text in expected if text not in tab.all_text()] == []
+
+
+def test_an_old_address_locks_no_other_tab(browser, busy):
+    with busy.served() as url:
+        browser.open(url)
+        browser.open_beside(f"{url}-of-yesterday")
+        browser.visit("runs")
+        assert browser.rows("Active")
 
 
 def test_a_sweep_is_sorted_by_numbers(tab, busy):

@@ -9,7 +9,7 @@ from test_releases import DEPLOYMENT, _gateways, released  # noqa: F401
 from mlops_infra.client.base.run_options import data_sets
 from mlops_infra.client.cli import screen
 from mlops_infra.client.main import run as mlops
-from mlops_infra.client.runs import runs
+from mlops_infra.client.runs import runs, waiting_jobs
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.common.metrics import UnavailableError
 from mlops_infra.pod.gateway_helper import Helper
@@ -37,7 +37,7 @@ def test_a_narrow_terminal_has_each_reason_below_its_run(platform, client, monke
 def test_a_missing_part_of_a_folder_is_said_in_plain_words(client, monkeypatch):
     client.run(["true"])
     said = 'failed to create subPath directory for volumeMount "mlops-folder-sets" of container "program"'
-    monkeypatch.setattr(runs, "why_not_running", lambda *_: said)
+    monkeypatch.setattr(waiting_jobs, "why_not_running", lambda *_: said)
     (run,) = runs.with_reasons(client.session, runs.own_jobs(client.session))
     assert run.reason == "a path of --data was not found in its folder"
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import ForbiddenError, Session
 from mlops_infra.common.json_types import Json
@@ -22,9 +22,8 @@ class Cards:
     has_all_holders: bool
 
 
-def list_cards(session: Session) -> Cards:
-    """Returns what Kueue's sidecar has published lately, or else what the nodes and the readable pods tell."""
-    board = session.published("mlops-queue")
+def list_cards(session: Session, board: Json) -> Cards:
+    """Returns what the queue's `board` has if that is recent, or else what the nodes and the readable pods tell."""
     if abs(time.time() - board.get("time", 0)) <= FRESH_SECONDS:
         cards = list(map(_published_card, board["cards"]))
         _name_own_holders(session, cards)
@@ -47,7 +46,7 @@ def _name_own_holders(session: Session, cards: list[Card]) -> None:
         pod["metadata"]["uid"]: holder_of(Object(pod)) for pod in session.items("pods", fieldSelector=UNFINISHED_PODS)
     }
     for card in cards:
-        card.holders = [own.get(holder.pod, holder) for holder in card.holders]
+        card.holders = [replace(own.get(holder.pod, holder), is_borrowed=holder.is_borrowed) for holder in card.holders]
 
 
 def _published_card(card: Json) -> Card:

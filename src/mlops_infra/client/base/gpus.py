@@ -26,21 +26,35 @@ class Hours:
     used: float
 
 
-def gpu_queue(session: Session, jobs: Sequence[Json]) -> Json:
-    """Returns `gpus`, `guarantees` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
-    board, places = session.published("mlops-queue"), count(1)
+def read_board(session: Session) -> Json:
+    """Returns what the queue has published for all teams. That is empty on a platform without one."""
+    return session.published("mlops-queue")
+
+
+def gpu_queue(session: Session, jobs: Sequence[Json], board: Json) -> Json:
+    """Returns `gpus`, `guarantees`, `teams` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
+    places = count(1)
     ids = {job["metadata"]["uid"]: job["metadata"]["labels"][ID] for job in jobs}
-    queue = board.get("queue", [])
+    queue = list(map(dict, board.get("queue", ())))
     for entry in queue:
         entry["id"] = ids.get(entry.pop("job"))
         entry["place"] = next(places) if entry["state"] == "waiting" else None
     types = gpu_types(list(map(Node, session.items("nodes", namespace=""))), board.get("used"))
-    return {"gpus": list(map(asdict, types)), "guarantees": board.get("guarantees", {}), "queue": queue}
+    guarantees = board.get("guarantees", {})
+    teams = [_team(team, guaranteed, queue) for team, guaranteed in guarantees.items()]
+    return {"gpus": list(map(asdict, types)), "guarantees": guarantees, "teams": teams, "queue": queue}
+
+
+def _team(team: str, guaranteed: int, queue: Sequence[Json]) -> Json:
+    own = [entry for entry in queue if entry["team"] == team]
+    in_use = sum(entry["gpus"] for entry in own if not entry["place"])
+    waiting_for = sum(entry["gpus"] for entry in own if entry["place"])
+    return {"team": team, "guaranteed": guaranteed, "in_use": in_use, "waiting_for": waiting_for}
 
 
 def used_on_nodes(session: Session) -> Used | None:
     """Returns None on a platform without a queue: a member cannot read the pods of all teams."""
-    return session.published("mlops-queue").get("used")
+    return read_board(session).get("used")
 
 
 def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:

@@ -6,10 +6,11 @@ from dataclasses import dataclass
 
 from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.session import Session
+from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import UnreachableError
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.formats import known_fields
-from mlops_infra.pod.contract.store_room import USAGE_ROUTE
+from mlops_infra.pod.contract.store_room import ASK_FOR_ROOM, USAGE_ROUTE
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,30 @@ class Storage:
     """The node whose disk limits `in_store`. It is empty if the store's own limit does."""
     deleting_helps: bool = True
     """False if other files than the store's fill that disk."""
+
+    @property
+    def shares(self) -> list[tuple[str, int]]:
+        """The bytes of each person, and those of nobody. They add up to `artifacts`."""
+        shares = [(person or "(unknown)", size) for person, size in self.people.items()]
+        if (rest := self.artifacts - sum(self.people.values())) > 0:
+            shares.append(("(code, served versions and others)", rest))
+        return shares
+
+    @property
+    def notices(self) -> list[str]:
+        """What the figures alone do not tell."""
+        notices = []
+        if self.in_quota is None and self.quota is not None:
+            notices.append(f"The quota of {size_text(self.quota)} limits only the bucket.")
+        if self.is_disk_full:
+            notices.append(f"The object store has no room, because the disk is full on {self.disk}.")
+            if not self.deleting_helps:
+                notices.append(ASK_FOR_ROOM)
+        return notices
+
+    @property
+    def is_disk_full(self) -> bool:
+        return self.in_store == 0 and bool(self.disk)
 
 
 @explaining()

@@ -24,15 +24,16 @@ def show_under_way(screen: Screen, session: Session) -> None:
 
 def show_all(screen: Screen, session: Session) -> None:
     from mlops_infra.client.base.cards import list_cards
-    from mlops_infra.client.base.gpus import gpu_queue
+    from mlops_infra.client.base.gpus import gpu_queue, read_board
 
     served = in_background(lambda: _endpoints_with_reasons(session))
     schedules = in_background(lambda: list_schedules(session))
-    cards = in_background(lambda: list_cards(session).cards)
+    board = in_background(lambda: read_board(session))
+    cards = in_background(lambda: list_cards(session, board.result()).cards)
     folders = in_background(lambda: list_folders(session))
     jobs = own_jobs(session)
-    runs = all_runs(session, jobs)
-    gpus = gpu_queue(session, jobs) | {"cards": list(map(asdict, cards.result()))}
+    runs = all_runs(session, jobs, board.result())
+    gpus = gpu_queue(session, jobs, board.result()) | {"cards": list(map(asdict, cards.result()))}
     endpoints, unready = served.result()
     screen.listing(runs, endpoints, gpus, schedules.result(), folders.result(), unready=unready)
 

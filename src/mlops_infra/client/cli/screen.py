@@ -180,13 +180,17 @@ def _fitted_table(rows: Sequence[Sequence[str]]) -> list[str]:
 
 
 def _run_row(run: Run) -> tuple[str, ...]:
-    state = f"{run.state} ({run.exit_code})" if run.exit_code and run.state != "stopped" else run.state
+    state = _state_text(run.state, run.exit_code)
     node, *more_nodes = run.node.split(",")
     if more_nodes:
         node += f" +{len(more_nodes)}"
     gpus = (str(run.gpus or ""), _load_text(run.gpu_load), _memory_text(run.gpu_memory, run.gpu_memory_total))
     why = run.reason.partition("\n")[0]
     return run.id, run.person, state, _age(run.submitted), node, *gpus, _what_it_does(run), why
+
+
+def _state_text(state: str, exit_code: int | None) -> str:
+    return f"{state} ({exit_code})" if exit_code and state != "stopped" else state
 
 
 def _traffic_rows(endpoints: Sequence[Endpoint]) -> list[tuple[str, ...]]:
@@ -223,7 +227,7 @@ def _memory_text(used: int | None, total: int | None) -> str:
 def _what_it_does(run: Run) -> str:
     """Returns a run's entry in the column COMMAND, such as `serve shop from a1b2c3d4: uvicorn app:app`."""
     if run.kind == "schedule":
-        return f"set up the schedule {run.name}"
+        return run.work
     verb = {"release": "serve", "sweep": "sweep"}.get(run.kind, "")
     origin = f"from {run.resumes}" if run.resumes else ""
     title = " ".join(part for part in (verb, run.endpoint or run.name, origin) if part)
@@ -231,17 +235,18 @@ def _what_it_does(run: Run) -> str:
 
 
 def _schedule_rows(schedules: Sequence[Schedule]) -> list[tuple[str, ...]]:
-    rows: list[tuple[str, ...]] = [("SCHEDULE", "PERSON", "EVERY", "NEXT", "LAST", "COMMAND")]
+    rows: list[tuple[str, ...]] = [("SCHEDULE", "PERSON", "EVERY", "NEXT", "LAST", "COMMAND", "WHY")]
     for schedule in schedules:
         upcoming = "paused" if schedule.is_paused else schedule.next[:16].replace("T", " ")
-        if schedule.present:
-            upcoming += f", {schedule.present.id} is active"
+        if present := schedule.present:
+            upcoming += f", {present.id} is {present.state}"
         result = "none yet"
         if last := schedule.last:
-            state = f"{last.state} ({last.exit_code})" if last.exit_code else last.state
+            state = _state_text(last.state, last.exit_code)
             result = f"{last.id} {state}, began {_age(last.began)} ago. {last.reason}".removesuffix(". ")
         every = f"{schedule.every} {schedule.time_zone}"
-        rows.append((schedule.name, schedule.person, every, upcoming, result, _short(schedule.command)))
+        why = present.reason if present else ""
+        rows.append((schedule.name, schedule.person, every, upcoming, result, _short(schedule.command), why))
     return rows
 
 
@@ -251,13 +256,10 @@ def _folder_rows(folders: Sequence[Folder]) -> list[tuple[str, ...]]:
 
 
 def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:
-    queue, states = gpus.get("queue", ()), ("served", "guaranteed", "borrowed")
     teams: list[tuple[str, ...]] = [("TEAM", "GUARANTEED GPUS", "IN USE")]
-    for team, guaranteed in gpus.get("guarantees", {}).items():
-        in_use = sum(entry["gpus"] for entry in queue if entry["team"] == team and entry["state"] in states)
-        teams.append((team, str(guaranteed), str(in_use)))
+    teams += ((row["team"], str(row["guaranteed"]), str(row["in_use"])) for row in gpus.get("teams", ()))
     rows: list[tuple[str, ...]] = [("TEAM", "PERSON", "GPUS", "STATE", "ID")]
-    for entry in queue:
+    for entry in gpus.get("queue", ()):
         if entry["place"]:
             state = f"waiting, place {entry['place']}"
         elif gpus.get("guarantees"):

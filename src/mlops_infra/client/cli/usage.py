@@ -13,7 +13,6 @@ from mlops_infra.client.serving.weights_usage import Copy, list_copies
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.contract.store_room import ASK_FOR_ROOM
 
 
 def show_usage(screen: Screen, session: Session, days: int) -> None:
@@ -64,21 +63,14 @@ def _room_text(storage: Storage) -> str:
         lines.append(f"The team's bucket takes {size_text(storage.bucket)}.")
     if storage.in_quota is not None:
         lines.append(f"The team has {size_text(storage.in_quota)} of its {size_text(storage.quota)} left.")
-    elif storage.quota is not None:
-        lines.append(f"The quota of {size_text(storage.quota)} limits only the bucket.")
-    if storage.in_store == 0 and storage.disk:
-        lines.append(f"The object store has no room, because the disk is full on {storage.disk}.")
-        if not storage.deleting_helps:
-            lines.append(ASK_FOR_ROOM)
-    elif storage.in_store is not None:
+    lines += storage.notices
+    if storage.in_store is not None and not storage.is_disk_full:
         lines.append(f"The object store has {size_text(storage.in_store)} left for you.")
     return "\n".join(lines)
 
 
 def _people_text(storage: Storage) -> str:
-    rows = [(person or "(unknown)", size_text(size)) for person, size in storage.people.items()]
-    if (rest := storage.artifacts - sum(storage.people.values())) > 0:
-        rows.append(("(code, served versions and others)", size_text(rest)))
+    rows = [(name, size_text(size)) for name, size in storage.shares]
     return table_text([("PERSON", "STORED"), *rows])
 
 

@@ -43,11 +43,13 @@ def create_app(session: Session, token: str) -> ASGIApp:
         "endpoints": lambda _: parts.endpoints(),
         "hours": lambda asked: parts.hours(_days(asked)),
         "storage": lambda _: parts.storage(),
+        "weights": lambda _: parts.weights(),
         "points": lambda asked: parts.points(_query(asked, "run"), _query(asked, "key"), _query(asked, "last")),
         "runs/{id}": lambda asked: parts.run(_id(asked)),
         "runs/{id}/log": lambda asked: parts.log(_id(asked), _query(asked, "name")),
         "runs/{id}/metrics": lambda asked: parts.metrics(_id(asked)),
         "runs/{id}/files": lambda asked: parts.files(_id(asked)),
+        "runs/{id}/logged": lambda asked: parts.logged(_id(asked)),
         "runs/{id}/trials": lambda asked: parts.trials(_id(asked)),
     }
     actions: dict[str, Callable[[Request], Reading]] = {
@@ -69,6 +71,7 @@ class _Answers:
         self._session = session
         self._parts = parts
         self._checks = Reads()
+        self._was_accepted = False
 
     def endpoint(self, work: Callable[[Request], Reading]) -> _Endpoint:
         def answer(request: Request) -> Response:
@@ -88,7 +91,14 @@ class _Answers:
 
     def _check_grant(self) -> None:
         self._session.login.refuse_expired()
-        self._session.api("GET", f"configmaps/{SETTINGS_MAP}")
+        try:
+            self._session.api("GET", f"configmaps/{SETTINGS_MAP}")
+        except ForbiddenError as error:
+            if not self._was_accepted:
+                raise
+            # Neither the role nor the namespace can be the cause.
+            raise ForbiddenError("Your grant was revoked", details=error.details, remedy=error.remedy) from None
+        self._was_accepted = True
 
 
 def _reading_shape(reading: Reading) -> Json:

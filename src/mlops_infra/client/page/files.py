@@ -5,26 +5,31 @@ from __future__ import annotations
 import posixpath
 import secrets
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from urllib.parse import quote
 
 from starlette.responses import Response, StreamingResponse
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run
+from mlops_infra.client.runs.runs import Run, search_runs
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.client.runs.saved_files import chosen_entries
 from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.tracking import Tracking, artifact_path
+from mlops_infra.pod.contract.names import CHECKS, CONDA_LOCK, PYTHON_LOCK
+from mlops_infra.pod.contract.store_needs import RECIPE
 from mlops_infra.pod.snapshots.history import Saved
 from mlops_infra.pod.snapshots.packs import checked
 from mlops_infra.pod.snapshots.restore import fetch_pack
-from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, SNAPSHOTS, Entry
 
 MOST_FILES = 5000
 TICKET_SECONDS = 30
+_MOST_MLFLOW_RUNS = 20
+_OUR_ARTIFACTS = {"logs", "outputs", SNAPSHOTS, RECIPE, CHECKS, PYTHON_LOCK, CONDA_LOCK}
 
 
 def list_saved(session: Session, run: Run) -> Json:
@@ -40,6 +45,26 @@ def list_saved(session: Session, run: Run) -> Json:
     ]
     size = sum(entry.size for _, entry in entries)
     return {"files": files[:MOST_FILES], "count": len(files), "size": size, "notices": notices}
+
+
+def list_logged(tracking: Tracking, experiments: Sequence[str], run: Run) -> list[Json]:
+    """Returns the models and the topmost artifacts that a program has logged, each with its `page` in MLflow."""
+    everywhere = sorted({*experiments, run.experiment_id})
+    logged = []
+    for recorded in search_runs(tracking, everywhere, f"tags.`mlops.id` = '{run.id}'", _MOST_MLFLOW_RUNS):
+        info = recorded["info"]
+        is_own = info["run_id"] == run.run
+        source = "" if is_own else info.get("run_name", "")
+        experiment = f"experiments/{info['experiment_id']}"
+        for name, entry in sorted(tracking.entries(artifact_path(info["artifact_uri"])).items()):
+            if not (is_own and name in _OUR_ARTIFACTS):
+                page = f"{experiment}/runs/{info['run_id']}/artifacts/{quote(name, errors='replace')}"
+                kind = "folder" if entry.get("is_dir") else "file"
+                logged.append({"name": name, "kind": kind, "source": source, "page": page})
+        for model in recorded.get("outputs", {}).get("model_outputs", ()):
+            page = f"{experiment}/models/{model['model_id']}"
+            logged.append({"name": model["model_id"], "kind": "model", "source": source, "page": page})
+    return logged[:MOST_FILES]
 
 
 @dataclass(frozen=True, slots=True)

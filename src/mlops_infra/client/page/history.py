@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from mlops_infra.client.runs.runs import Run, run_in_mlflow, search_runs
+from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_in_mlflow, search_runs
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.common.tracking import Tracking
@@ -32,7 +32,7 @@ class Page:
 
 
 def read_page(tracking: Tracking, experiments: Sequence[str], text: str, cursor: str) -> Page:
-    """Returns the runs with `text` in their id, name, person or command.
+    """Returns the runs with `text` in their id, name, endpoint, person or command.
 
     A cursor is a start time, and the number of runs with that time on earlier pages. So new runs shift no page.
     """
@@ -54,21 +54,23 @@ def read_page(tracking: Tracking, experiments: Sequence[str], text: str, cursor:
     if len(found) > end:
         times = [run["info"]["start_time"] for run in found[:end]]
         older = f"{times[-1]}-{times.count(times[-1])}"
-    return _page_of(found[shown:end], older)
+    return _page_of(found[shown:end], text, older)
 
 
 def _conditions_for(text: str) -> list[str]:
     if not text:
         return []
-    # In a pattern, `_` stands for any character. It replaces those that would end the pattern.
-    pattern = re.sub(r"[^\w .,:/=@+-]", "_", text)
-    tags = ["mlops.name", "mlops.command", "mlflow.user"]
+    # PostgreSQL takes `%` and `_` as they are after a backslash.
+    pattern = re.sub(r"[%_]", r"\\\g<0>", text.replace("\\", "'"))
+    # `_` stands for any character. It replaces those that would end the pattern.
+    pattern = re.sub(r"[^\w .,:/=@+%\\-]", "_", pattern)
+    tags = ["mlops.name", ENDPOINT_TAG, "mlops.command", "mlflow.user"]
     if re.fullmatch(r"(?i)[0-9a-f]{1,8}", text):
         tags.append("mlops.id")
     return [f"tags.`{tag}` ilike '%{pattern}%'" for tag in tags]
 
 
-def _page_of(found: Sequence[Json], older: str) -> Page:
+def _page_of(found: Sequence[Json], text: str, older: str) -> Page:
     runs = []
     seconds = {}
     for recorded in found:
@@ -76,6 +78,9 @@ def _page_of(found: Sequence[Json], older: str) -> Page:
             run = run_in_mlflow(recorded)
         except (KeyError, ValueError):
             continue  # Members can edit the tags, and one such run must not hide the others.
+        fields = (run.id, run.name, run.endpoint, run.person, run.command)
+        if not any(text.lower() in field.lower() for field in fields):
+            continue  # The pattern had a wildcard.
         info = recorded["info"]
         if info["status"] == "RUNNING":
             run = replace(run, state=UNKNOWN)

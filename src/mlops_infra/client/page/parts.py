@@ -5,22 +5,25 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import asdict, replace
+from functools import lru_cache
 from typing import Any
 
 from mlops_infra.client.base.cards import list_cards
-from mlops_infra.client.base.gpus import gpu_hours, gpu_queue
+from mlops_infra.client.base.gpus import gpu_hours, gpu_queue, read_board
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import storage_of
 from mlops_infra.client.page.endpoints import describe_endpoints
-from mlops_infra.client.page.files import list_saved
+from mlops_infra.client.page.files import list_logged, list_saved
 from mlops_infra.client.page.history import ended_runs, read_page
 from mlops_infra.client.page.log_tail import Logs
-from mlops_infra.client.page.metrics import list_metrics, read_points, sweep_rows
+from mlops_infra.client.page.metrics import Curve, list_metrics, sweep_rows
 from mlops_infra.client.page.reads import FRESH_SECONDS, Read, Reading, Reads
 from mlops_infra.client.runs.pod_access import is_allowed
 from mlops_infra.client.runs.runs import Run, all_runs, find_run, own_jobs, stop_with_children, under_way
 from mlops_infra.client.runs.schedules import list_schedules
 from mlops_infra.client.runs.submit import trials_of
+from mlops_infra.client.serving.endpoint_state import failed_releases
+from mlops_infra.client.serving.weights_usage import list_copies
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.tracking import experiment_ids
 from mlops_infra.pod.contract import load
@@ -29,7 +32,10 @@ from mlops_infra.pod.contract.jobs import ID
 PATIENCE = 3.0
 """A tab gets an answer after so many seconds, also if the platform has given none."""
 _SLOW = 10
+_USAGE = 20
+"""A tab asks for usage every 30 seconds, and must not get the same figures again."""
 _RARE = 60
+_MOST_CURVES = 200
 _MOST_KNOWN = 10_000
 
 
@@ -42,11 +48,13 @@ class Parts:
         self._logs = Logs(session, self._reads)
         self._known: dict[str, Run] = {}
         """The runs as they were last seen. That saves a search for the place of their files."""
+        self._curve = lru_cache(_MOST_CURVES)(lambda run, key: Curve(session.tracking, run, key))
 
     def forget(self) -> None:
         self._reads.clear()
         self._logs = Logs(self._session, self._reads)
         self._known = {}
+        self._curve.cache_clear()
 
     def grant(self) -> Reading:
         def read() -> Json:
@@ -55,6 +63,7 @@ class Parts:
                 "person": login.person,
                 "platform": login.platform,
                 "namespace": self._session.namespace,
+                "team": login.team,
                 "expires": login.expires,
                 "mlflow_url": login.mlflow_url,
                 "has_queue": self._session.settings.has_queue,
@@ -70,7 +79,13 @@ class Parts:
             return reading
         listed = {run.id: run for run in under_way(list(reading.data.values()))}
         others = [run for run in reading.data.values() if not run.has_ended and run.id not in listed]
-        return replace(reading, data={"runs": _shapes(listed.values()), "in_sweeps": _shapes(others)})
+        failed = failed_releases(reading.data.values())
+        data = {
+            "runs": list(map(_run_shape, listed.values())),
+            "in_sweeps": list(map(_run_shape, others)),
+            "failed_releases": [asdict(release) | {"endpoint": name} for name, release in failed.items()],
+        }
+        return replace(reading, data=data)
 
     def history(self, text: str, cursor: str) -> Reading:
         def read() -> Any:
@@ -79,20 +94,21 @@ class Parts:
             return page
 
         def shape(page: Any, present: Mapping[str, Run]) -> Json:
-            runs = [asdict(run) | {"seconds": page.seconds.get(run.id)} for run in ended_runs(page, present)]
+            runs = [_run_shape(run) | {"seconds": page.seconds.get(run.id)} for run in ended_runs(page, present)]
             return {"runs": runs, "older": page.older}
 
         return self._with_present(self._reads.get(("history", text, cursor), read, 5), shape)
 
     def cards(self) -> Reading:
-        return self._reading("cards", lambda: asdict(list_cards(self._session)))
+        return self._reading("cards", lambda: asdict(list_cards(self._session, self._board())))
 
     def queue(self) -> Reading:
         def read() -> Json:
             # If Kueue's sidecar has stopped, its last queue can still be read.
-            published = self._session.published("mlops-queue").get("time")
+            board = self._board()
+            published = board.get("time")
             is_silent = published is not None and time.time() - published > load.FRESH_SECONDS
-            return gpu_queue(self._session, self._jobs()) | {"silent_since": published if is_silent else None}
+            return gpu_queue(self._session, self._jobs(), board) | {"silent_since": published if is_silent else None}
 
         return self._reading("queue", read)
 
@@ -107,14 +123,21 @@ class Parts:
             since, hours = gpu_hours(self._session, days)
             return {"since": since, "hours": _shapes(hours)}
 
-        return self._reading(("hours", days), read, _RARE)
+        return self._reading(("hours", days), read, _USAGE)
 
     def storage(self) -> Reading:
-        return self._reading("storage", lambda: asdict(storage_of(self._session)), _RARE)
+        def read() -> Json:
+            storage = storage_of(self._session)
+            return asdict(storage) | {"shares": storage.shares, "notices": storage.notices}
+
+        return self._reading("storage", read, _USAGE)
+
+    def weights(self) -> Reading:
+        return self._reading("weights", lambda: _shapes(list_copies(self._session)), _USAGE)
 
     def run(self, id_: str) -> Reading:
         reading = self._run(id_).reading(PATIENCE)
-        return replace(reading, data=reading.data and asdict(reading.data))
+        return replace(reading, data=reading.data and _run_shape(reading.data))
 
     def log(self, id_: str, name: str) -> Reading:
         def read() -> Json:
@@ -132,11 +155,16 @@ class Parts:
 
     def points(self, mlflow_run: str, key: str, last: str) -> Reading:
         """`last` changes with the metric's last point. Until then, the points are not read again."""
-        tracking = self._session.tracking
-        return self._reading(("points", mlflow_run, key, last), lambda: read_points(tracking, mlflow_run, key), 300)
+        return self._reading(("points", mlflow_run, key, last), lambda: self._curve(mlflow_run, key).read(), 300)
 
     def files(self, id_: str) -> Reading:
         return self._of_run(id_, "files", lambda: list_saved(self._session, self.known_run(id_)), _SLOW)
+
+    def logged(self, id_: str) -> Reading:
+        def read() -> list[Json]:
+            return list_logged(self._session.tracking, self._experiments(), self.known_run(id_))
+
+        return self._of_run(id_, "logged", read, _SLOW)
 
     def trials(self, id_: str) -> Reading:
         read = self._reads.get(("trials", id_), lambda: trials_of(self._session, self.known_run(id_)), _SLOW)
@@ -183,9 +211,13 @@ class Parts:
         jobs: list[Json] = self._reads.get("jobs", lambda: own_jobs(self._session)).result()
         return jobs
 
+    def _board(self) -> Json:
+        board: Json = self._reads.get("board", lambda: read_board(self._session)).result()
+        return board
+
     def _present(self) -> Read:
         """The runs of `mlops ps --all`, by id."""
-        return self._reads.get("runs", lambda: self._remember(all_runs(self._session, self._jobs())))
+        return self._reads.get("runs", lambda: self._remember(all_runs(self._session, self._jobs(), self._board())))
 
     def _run(self, id_: str) -> Read:
         def read() -> Run:
@@ -205,6 +237,10 @@ class Parts:
             return is_allowed(self._session, verb, **resource)
 
         return bool(self._reads.get(("may", verb, *resource.values()), read, _RARE).result())
+
+
+def _run_shape(run: Run) -> Json:
+    return asdict(run) | {"work": run.work}
 
 
 def _shapes(items: Iterable[Any]) -> list[Json]:

@@ -10,27 +10,30 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
-from decimal import Decimal
 
-from mlops_infra.client.base.folders import list_folders, with_folder_faults
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.run_options import is_run_name
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.missing_model import NOT_FOUND, missing_model_error
-from mlops_infra.client.runs.mount_failures import mount_failures
 from mlops_infra.client.runs.run_load import load_fields
 from mlops_infra.client.runs.waiting_files import is_silent, most_pressing, notes_by_run, remedy_for
+from mlops_infra.client.runs.waiting_jobs import why_jobs_wait
 from mlops_infra.common.durations import span_text
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.threads import in_background
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.kube.node import Node
-from mlops_infra.kube.pod import Pod
-from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.common.tracking import EXIT_CODE, IDLE_TAG, Tracking, artifact_path, experiment_ids, tags_of
+from mlops_infra.pod.common.tracking import (
+    EXIT_CODE,
+    IDLE_TAG,
+    PROBLEM_TAG,
+    REMEDY_TAG,
+    Tracking,
+    artifact_path,
+    experiment_ids,
+    tags_of,
+)
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.endpoints import ENDPOINT, HELD, PROMOTED
-from mlops_infra.pod.contract.folders import CLAIM_PREFIX
 from mlops_infra.pod.contract.jobs import (
     ID,
     PARENT_TAG,
@@ -49,12 +52,10 @@ from mlops_infra.pod.contract.order import Result
 from mlops_infra.pod.contract.recipe import WITH_PROGRAM
 from mlops_infra.pod.contract.store_needs import UNFINISHED_PODS
 from mlops_infra.pod.jobs.children import stop_children
-from mlops_infra.pod.jobs.folder_mounts import claimed_folders
 from mlops_infra.pod.jobs.objects import GRACE
 
 ENDPOINT_TAG, RESUMES_TAG = "mlops.endpoint", "mlops.resumes"
 SAVING_GOES_ON = "Ctrl-C ends only the wait, and not the saving."
-_DUE = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +105,11 @@ class Run:
     def has_program(self) -> bool:
         """Whether its own pods run a command, and so save files."""
         return self.kind in WITH_PROGRAM
+
+    @property
+    def work(self) -> str:
+        """What it does, for a list. The run that sets up a schedule never runs that one's command."""
+        return f"set up the schedule {self.name}" if self.kind == "schedule" else self.command
 
     @property
     def job(self) -> str:
@@ -179,9 +185,12 @@ def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
     return replace(run, reason=f"Not all results were saved: {note.text(now)}. {run.reason}".strip())
 
 
-def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
-    """Returns the runs of these Jobs, and the stopped ones that have left files on a node."""
-    return _runs_of(session, jobs, notes_by_run(session))
+def all_runs(session: Session, jobs: Sequence[Json], board: Json | None = None) -> list[Run]:
+    """Returns the runs of these Jobs, and the stopped ones that have left files on a node.
+
+    `board` is that of the queue, if the caller has read it.
+    """
+    return _runs_of(session, jobs, notes_by_run(session), board)
 
 
 def runs_under_way(session: Session) -> list[Run]:
@@ -195,14 +204,16 @@ def runs_under_way(session: Session) -> list[Run]:
     return under_way(_runs_of(session, jobs, notes))
 
 
-def _runs_of(session: Session, jobs: Sequence[Json], notes: Mapping[str, list[Note]]) -> list[Run]:
+def _runs_of(
+    session: Session, jobs: Sequence[Json], notes: Mapping[str, list[Note]], board: Json | None = None
+) -> list[Run]:
     pods = []
     if not all(map(has_job_ended, jobs)):
         pods = session.items("pods", fieldSelector=UNFINISHED_PODS)
     pods_by_run: dict[str, list[Json]] = {}
     for pod in pods:
         pods_by_run.setdefault(pod["metadata"].get("labels", {}).get(ID, ""), []).append(pod)
-    runs = {run.id: _with_load(run, pods_by_run.get(run.id, ())) for run in with_reasons(session, jobs, pods)}
+    runs = {run.id: _with_load(run, pods_by_run.get(run.id, ())) for run in with_reasons(session, jobs, pods, board)}
     runs |= {id_: _noted(found[0]) for id_, found in notes.items() if id_ not in runs}
     return [with_notes(run, notes) for run in runs.values()]
 
@@ -231,48 +242,19 @@ def under_way(runs: Sequence[Run]) -> list[Run]:
     return [explained(run) for run in unfinished if run.parent not in sweeps]
 
 
-def with_reasons(session: Session, jobs: Sequence[Json], pods: list[Json] | None = None) -> list[Run]:
+def with_reasons(
+    session: Session, jobs: Sequence[Json], pods: list[Json] | None = None, board: Json | None = None
+) -> list[Run]:
     """Returns the runs of these Jobs, each with the reason why it waits. `pods` are all that have not ended."""
     runs = [run_of(job) for job in jobs]
-    if not (waiting := [job for job, run in zip(jobs, runs, strict=True) if run.state == "waiting"]):
-        return runs
-    if pods is None:
-        pods = session.items("pods", fieldSelector=UNFINISHED_PODS)
-    own = [pod for pod in map(Pod, pods) if "deletionTimestamp" not in pod.metadata]
-    reasons, board = {}, session.published("mlops-queue")
-    if any(job["spec"].get("suspend") for job in waiting):
-        only = f"kueue.x-k8s.io/job-uid={waiting[0]['metadata']['uid']}" if len(waiting) == 1 else ""
-        queue = session.items("workloads", only), session.items("localqueues")
-        nodes, used = session.items("nodes", namespace=""), board.get("used", {})
-        used = {node: {name: Decimal(amount) for name, amount in used[node].items()} for node in used}
-        reasons = {queued.name: queued.reason for queued in queued_jobs(*queue, pods, nodes, used=used)}
-    for job in waiting:
-        if job["metadata"]["uid"] in board.get("due", ()):
-            reasons[job["metadata"]["name"]] = _DUE
-    reasons |= mount_failures(session, own)
-    needed = {job["metadata"]["name"]: claimed_folders(job["spec"]["template"]) for job in waiting}
-    folders = list_folders(session) if any(needed.values()) else []
-    all_nodes = []
-    if any(not pod.node for pod in own):
-        all_nodes = [Node(node) for node in session.items("nodes", namespace="")]
+    waiting = [job for job, run in zip(jobs, runs, strict=True) if run.state == "waiting"]
+    noted = {run.job: run.reason for run in runs}
+    reasons = why_jobs_wait(session, waiting, noted, pods, board)
 
     def explained(run: Run) -> Run:
-        if run.reason and run.job not in reasons:
-            return run
-        if run.reason and "has given its GPUs back" in reasons[run.job]:
-            return replace(run, reason=f"{run.reason}; {reasons[run.job]}")
-        why = reasons.get(run.job) or why_not_running(
-            session.namespace, run.job, [pod for pod in own if pod.owner == run.job], all_nodes
-        )
-        # The rest is a command of kubectl, or Kueue's count of the nodes.
-        reason = re.split("; if that lasts|: couldn't assign flavors to pod set main: topology", why)[0]
-        if f'failed to create subPath directory for volumeMount "{CLAIM_PREFIX}' in reason:
-            reason = "a path of --data was not found in its folder"
-        if reason and (names := needed.get(run.job)):
-            reason = with_folder_faults(reason, names, folders)
-        return replace(run, reason=reason, state="waiting" if why else "running")
+        return replace(run, reason=reasons[run.job], state="waiting" if reasons[run.job] else "running")
 
-    return [explained(run) if run.state == "waiting" else run for run in runs]
+    return [explained(run) if run.job in reasons else run for run in runs]
 
 
 def own_jobs(session: Session, labels: str = ID) -> list[Json]:
@@ -438,5 +420,7 @@ def run_in_mlflow(found: Json) -> Run:
         submitted=f"{datetime.fromtimestamp(info['start_time'] // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}",
         state={"FINISHED": "finished", "FAILED": "failed"}.get(info["status"], "stopped"),
         exit_code=int(tags[EXIT_CODE]) if EXIT_CODE in tags else None,
+        reason=tags.get(PROBLEM_TAG, ""),
+        remedy=tags.get(REMEDY_TAG, ""),
     )
     return _stopped_as_idle(run, tags[IDLE_TAG]) if IDLE_TAG in tags else run

@@ -5,19 +5,20 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from zoneinfo import ZoneInfoNotFoundError
 
 from cronsim import CronSimError
 
 from mlops_infra.client.base.session import ExistsError, Session
-from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
+from mlops_infra.client.runs.runs import Run, all_runs, as_stopped, find_run, own_jobs, run_of
 from mlops_infra.client.runs.timetable import next_time
+from mlops_infra.client.runs.waiting_jobs import why_jobs_wait
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.pod.contract.jobs import SCHEDULE, STARTS, exit_code_of
+from mlops_infra.pod.contract.jobs import ID, SCHEDULE, STARTS, exit_code_of, was_stopped
 from mlops_infra.pod.contract.names import ORDER, job_name_of
 from mlops_infra.pod.contract.order import Result
 from mlops_infra.pod.contract.programs_release import is_schedule_outdated
@@ -25,6 +26,7 @@ from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import stop_jobs
 from mlops_infra.pod.jobs.schedule import (
     BY_HAND,
+    HAS_STARTED,
     age_order,
     cron_job_name,
     drop_waiting_starters,
@@ -37,7 +39,7 @@ _LONGEST_START = 300
 
 @dataclass(frozen=True, slots=True)
 class Time:
-    """One time of a schedule. `id` is that of its run, and `state` is running, finished or failed."""
+    """One time of a schedule. `id`, `state` and `reason` are those of its run, once that exists."""
 
     id: str
     began: str
@@ -72,12 +74,15 @@ def check_name(name: str) -> None:
 def list_schedules(session: Session) -> list[Schedule]:
     cron_jobs = session.items("cronjobs", SCHEDULE)
     starters = session.items("jobs", STARTS) if cron_jobs else []
-    return [_schedule(cron_job, starters) for cron_job in cron_jobs]
+    active = _active_times(session, starters)
+    return [_schedule(cron_job, starters, active) for cron_job in cron_jobs]
 
 
 def find_schedule(session: Session, name: str) -> Schedule | None:
-    cron_job = find_cron_job(session, name)
-    return _schedule(cron_job, session.items("jobs", f"{STARTS}={name}")) if cron_job else None
+    if not (cron_job := find_cron_job(session, name)):
+        return None
+    starters = session.items("jobs", f"{STARTS}={name}")
+    return _schedule(cron_job, starters, _active_times(session, starters))
 
 
 def schedule_named(session: Session, name: str) -> Schedule:
@@ -172,12 +177,14 @@ def find_cron_job(session: Session, name: str) -> Json | None:
     return found if found and SCHEDULE in found["metadata"].get("labels", {}) else None
 
 
-def _schedule(cron_job: Json, all_starters: Sequence[Json]) -> Schedule:
+def _schedule(cron_job: Json, all_starters: Sequence[Json], active: Mapping[str, Time]) -> Schedule:
     name, spec = cron_job["metadata"]["labels"][SCHEDULE], cron_job["spec"]
     # Not as an Order, which refuses the fields that it does not know.
     order = json.loads(spec["jobTemplate"]["spec"]["template"]["metadata"]["annotations"][ORDER])
     starters = sorted((job for job in all_starters if job["metadata"]["labels"][STARTS] == name), key=age_order)
-    times, zone, upcoming = [_time(job) for job in starters], spec.get("timeZone") or "UTC", ""
+    times = list(map(_time, starters))
+    zone = spec.get("timeZone") or "UTC"
+    upcoming = ""
     if not spec.get("suspend"):
         # Somebody may have edited it with kubectl, or this machine may lack the zone.
         with suppress(CronSimError, ZoneInfoNotFoundError):
@@ -190,14 +197,40 @@ def _schedule(cron_job: Json, all_starters: Sequence[Json]) -> Schedule:
         time_zone=zone,
         is_paused=bool(spec.get("suspend")),
         next=upcoming,
-        last=next((ended for ended in reversed(times) if ended.state != "running"), None),
-        present=next((running for running in times if running.state == "running"), None),
+        last=next((ended for ended in reversed(times) if ended.id not in active), None),
+        present=next((active[each.id] for each in times if each.id in active), None),
         is_outdated=is_schedule_outdated(cron_job),
     )
 
 
 def _time(starter: Json) -> Time:
-    code, result = exit_code_of(starter), Result.of_job(starter)
+    """Returns a time as far as the Job of its starter tells."""
+    code = exit_code_of(starter)
+    result = Result.of_job(starter)
     state = {None: "running", 0: "finished"}.get(code, "failed")
+    if result and was_stopped(result):
+        state = "stopped"
     reason = result.problem.partition("\n")[0] if result else ""
     return Time(run_id_of(starter), starter["metadata"]["creationTimestamp"], state, code, reason)
+
+
+def _active_times(session: Session, starters: Sequence[Json]) -> dict[str, Time]:
+    """Returns by id the times that have not ended. A starter runs also while its run waits."""
+    active = {run_id_of(job): job for job in starters if exit_code_of(job) is None}
+    if not active:
+        return {}
+    runs = {run.id: run for run in all_runs(session, own_jobs(session, f"{ID} in ({','.join(sorted(active))})"))}
+    reasons = why_jobs_wait(session, [job for job in active.values() if not job["status"].get("ready")], {})
+
+    def present(starter: Json) -> Time:
+        own = _time(starter)
+        run = runs.get(own.id)
+        if run and not run.has_ended:
+            return replace(own, state=run.state, reason=run.reason.partition("\n")[0])
+        if run or HAS_STARTED in starter["metadata"].get("annotations", {}):
+            return own  # The runs that it has started may outlast it.
+        return replace(
+            own, state="waiting", reason=reasons.get(starter["metadata"]["name"]) or "its run is not submitted yet"
+        )
+
+    return {id_: present(starter) for id_, starter in active.items()}

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from mlops_infra.client.runs.runs import Run
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.endpoints import ENDPOINT, HELD_SHARE, SERVES
 from mlops_infra.pod.serving.probation import ENOUGH, State, last_passed, probation_of
@@ -54,6 +56,25 @@ class Candidate:
     version: str
     serves: str
     share: int
+
+
+@dataclass(frozen=True, slots=True)
+class FailedRelease:
+    """The newest release of an endpoint, which has failed or was rejected."""
+
+    id: str
+    reason: str
+
+    @property
+    def notice(self) -> str:
+        return f"the release {self.id} has failed. {self.reason}".removesuffix(". ")
+
+
+def failed_releases(runs: Iterable[Run]) -> dict[str, FailedRelease]:
+    """Returns by endpoint its newest release, if that has failed. `runs` begin with the oldest."""
+    newest = {run.endpoint: run for run in runs if run.endpoint}
+    failed = (run for run in newest.values() if run.state == "failed")
+    return {run.endpoint: FailedRelease(run.id, run.reason.partition("\n")[0]) for run in failed}
 
 
 def ledger_of(watcher: Json | None) -> Ledger | None:

@@ -8,13 +8,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, run_of, stop, wait_until_saved
+from mlops_infra.client.runs.runs import Run, own_jobs, run_of, stop, wait_until_saved
 from mlops_infra.client.serving.endpoint_state import (
     Candidate,
+    FailedRelease,
     Probation,
     Traffic,
     candidate_of,
     describe_probation,
+    failed_releases,
     last_hour,
     ledger_of,
 )
@@ -56,6 +58,8 @@ class Endpoint:
     """That of the last hour, by version. It is None if it is not known."""
     probation: Probation | None = None
     candidate: Candidate | None = None
+    failed_release: FailedRelease | None = None
+    """It is known for as long as its Job is kept, which is a day."""
 
     @property
     def notices(self) -> list[str]:
@@ -65,6 +69,8 @@ class Endpoint:
             notices.append(f"version {held.version} is held with {held.share}% of the requests")
         if self.probation and self.probation.reason:
             notices.append(self.probation.reason)
+        if self.failed_release:
+            notices.append(self.failed_release.notice)
         if self.traffic is None and not self.is_outdated:
             notices.append("its requests are not being counted or judged")
         return notices
@@ -77,22 +83,26 @@ class EndpointObjects:
     deployment: Json
     canaries: list[Json]
     ledger: Ledger | None
+    failed_release: FailedRelease | None
 
 
 def read_endpoints(session: Session, name: str = "") -> list[EndpointObjects]:
     """Returns those of all endpoints, or of the one with this name."""
     value = f"={name}" if name else ""
     listed = in_background(lambda: session.items("deployments", f"{WATCHES}{value}"))
+    releases = in_background(lambda: own_jobs(session, f"{ENDPOINT}{value}"))
     by_endpoint = defaultdict[str, list[Json]](list)
     for deployment in session.items("deployments", f"{ENDPOINT}{value}"):
         by_endpoint[deployment["metadata"]["labels"][ENDPOINT]].append(deployment)
     watchers = {watcher["metadata"]["labels"][WATCHES]: watcher for watcher in listed.result()}
+    failed = failed_releases(map(run_of, releases.result()))
     found = []
     for endpoint, deployments in sorted(by_endpoint.items()):
         for deployment in deployments:
             if deployment["metadata"]["name"].startswith("serve-"):
                 canaries = [other for other in deployments if other is not deployment]
-                found.append(EndpointObjects(deployment, canaries, ledger_of(watchers.get(endpoint))))
+                ledger = ledger_of(watchers.get(endpoint))
+                found.append(EndpointObjects(deployment, canaries, ledger, failed.get(endpoint)))
     return found
 
 
@@ -188,6 +198,7 @@ def endpoint_of(session: Session, objects: EndpointObjects) -> Endpoint:
         traffic=last_hour(objects.ledger, answering) if objects.ledger else None,
         probation=describe_probation(deployment, objects.ledger),
         candidate=candidate,
+        failed_release=objects.failed_release,
     )
 
 

@@ -23,6 +23,8 @@ PROGRESS = "mlops/progress"
 """The annotation of a sweep's Job that says how far it is."""
 IS_SEEN = "mlops/is-seen"
 """The annotation of a failed Job whose result the script of a schedule has got."""
+WAS_STOPPED = "It was stopped."
+"""The problem in the result of a starter whose run somebody has stopped."""
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 
 
@@ -37,6 +39,11 @@ def why_stopped_as_idle(job: Json) -> str:
     if not failure_of(job) or Result.of_job(job):
         return ""
     return str(job["metadata"].get("annotations", {}).get(STOPPED_AS_IDLE, ""))
+
+
+def was_stopped(result: Result) -> bool:
+    """Whether a starter's result is that of a stopped run. The reason of an idle one begins with the same words."""
+    return result.problem.startswith(WAS_STOPPED.removesuffix("."))
 
 
 def has_job_ended(job: Json) -> bool:

@@ -10,13 +10,25 @@ const FIGURES = { requests: "Requests in 5 min", refused: "4xx", failed: "5xx", 
 const KEPT = ["Current", "Previous", "Older"];
 
 export function endpointsView() {
-  const releases = (use("runs").data?.runs ?? []).filter((run) => run.endpoint);
+  const runs = use("runs");
+  const served = use("endpoints");
   return [
     heading("Endpoints"),
-    releases.map((run) => h("div.notice.info", h("p", "The release ", runLink(run.id), ` of ${run.endpoint} is ${run.state}. ${run.reason}`))),
-    shown(use("endpoints"), (endpoints) => (endpoints.length
+    shown(runs, (data) => releases(data, served.data ?? [])),
+    shown(served, (endpoints) => (endpoints.length
       ? endpoints.map(panel)
       : empty("There are no endpoints", "To serve a model: `mlops serve models:/NAME@ALIAS`"))),
+  ];
+}
+
+// An endpoint that exists tells of its failed release itself.
+function releases({ runs, failed_releases }, endpoints) {
+  const line = (tone, { id, endpoint, reason }, what) =>
+    h("div.notice", { class: tone }, h("p", "The release ", runLink(id), ` of ${endpoint} ${what}. ${reason}`));
+  const withoutEndpoint = failed_releases.filter((release) => !endpoints.some(({ name }) => name === release.endpoint));
+  return [
+    runs.filter((run) => run.endpoint).map((run) => line("info", run, `is ${run.state}`)),
+    withoutEndpoint.map((release) => line("warn", release, "has failed")),
   ];
 }
 
@@ -29,7 +41,7 @@ function panel(endpoint) {
     h("header", h("h2", endpoint.name), h("span.badge", { class: tone }, `${endpoint.ready} of ${endpoint.replicas} ready`),
       h("span.url.mono", endpoint.url)),
     endpoint.reason && notice("warn", null, endpoint.reason),
-    endpoint.notices.map((text) => notice(isFailure(endpoint.probation, text) ? "warn" : "info", null, text)),
+    endpoint.notices.map((text) => endpointNotice(endpoint, text)),
     endpoint.is_outdated && notice("info", null, `It runs the programs of an older release: \`mlops renew ${endpoint.name}\``),
     h("ul.versions", { "aria-label": "Versions" }, versions),
     endpoint.traffic && table(`traffic-${endpoint.name}`, [
@@ -51,8 +63,10 @@ function panel(endpoint) {
     ], endpoint.pods, { key: (pod) => pod.name }));
 }
 
-function isFailure(probation, text) {
-  return probation?.reason === text && ["failed", "rolling back", "rolled back"].includes(probation.state);
+function endpointNotice({ probation, failed_release: release }, text) {
+  if (release && text.includes(`release ${release.id}`)) return h("div.notice.warn", h("p", text, " ", runLink(release.id, "See its log")));
+  const isFailure = probation?.reason === text && ["failed", "rolling back", "rolled back"].includes(probation.state);
+  return notice(isFailure ? "warn" : "info", null, text);
 }
 
 function milliseconds(value) {
@@ -65,6 +79,6 @@ function plots(name, version, slots) {
     const points = slots.map((slot) => [0, slot.time, slot[field] ?? NaN]);
     return h("figure", { "aria-label": `${title} of ${version}` },
       h("figcaption", h("span", title, h("span.muted", ` of ${version}`))),
-      plot(`${name} ${version} ${field}`, title, points, true));
+      plot(`${name} ${version} ${field}`, title, { points, count: points.length }, true));
   }));
 }

@@ -4,11 +4,24 @@ import { h } from "./dom.js";
 import * as format from "./format.js";
 import { route } from "./route.js";
 import { showFailure } from "./stop.js";
-import { act, use } from "./store.js";
-import { empty, icon, notice, prose, searchField, shown, table } from "./widgets.js";
+import { act, use, useGrant } from "./store.js";
+import { empty, icon, notice, prose, searchField, section, shown, table } from "./widgets.js";
 
 export function filesTab(run) {
-  return shown(use(`runs/${run.id}/files`, { seconds: 10 }), ({ files, count, size, notices }) => {
+  return [savedFiles(run), shown(use(`runs/${run.id}/logged`, { seconds: 5 }), loggedTable)];
+}
+
+function loggedTable(logged) {
+  const grant = useGrant();
+  const link = ({ name, page }) => (grant ? h("a", { href: `${grant.mlflow_url}/#/${page}`, target: "_blank", rel: "noreferrer" }, name) : name);
+  return logged.length > 0 && section("Logged to MLflow", "Each opens there", table("logged", [
+    { title: "Name", class: "wide lead mono", cell: (entry) => [link(entry), entry.source && h("span.muted", ` in ${entry.source}`)] },
+    { title: "Kind", cell: (entry) => entry.kind },
+  ], logged));
+}
+
+function savedFiles(run) {
+  return shown(use(`runs/${run.id}/files`, { seconds: 5 }), ({ files, count, size, notices }) => {
     const text = (route().query.filter ?? "").toLowerCase();
     const found = files.filter((file) => file.path.toLowerCase().includes(text));
     const listed = count > files.length ? `, of which the first ${files.length} are listed` : "";

@@ -70,7 +70,7 @@ function figure(metric) {
   let content = h("div.loading");
   if (inSight.has(key)) {
     const query = { run: metric.run, key: metric.key, last: metric.last.join() };
-    content = shown(use("points", { query, key, seconds: 5 }), (points) => plot(key, title, points, isSystem(metric)));
+    content = shown(use("points", { query, key, seconds: 5 }), (curve) => plot(key, title, curve, isSystem(metric)));
   }
   return h("figure.panel", { "data-key": key, "aria-label": metric.key },
     h("figcaption", h("span", { title: metric.key }, title, metric.source && h("span.muted", ` in ${metric.source}`)),

@@ -5,7 +5,7 @@ import { filesTab } from "./files.js";
 import * as format from "./format.js";
 import { logTab } from "./log.js";
 import { metricsTab } from "./metrics.js";
-import { gpuLoad, titleOf } from "./runs.js";
+import { gpuLoad, lastList, titleOf } from "./runs.js";
 import { stopButton } from "./stop.js";
 import { use } from "./store.js";
 import { sweepTab } from "./sweep.js";
@@ -16,7 +16,7 @@ const TABS_OF_KIND = { sweep: ["runs", "log"], run: ["log", "metrics", "files"],
 
 export function runView(grant, id, chosen) {
   return [
-    h("a.back", { href: "#/runs" }, "Runs"),
+    h("a.back", { href: lastList() }, "Runs"),
     shown(use(`runs/${encodeURIComponent(id)}`), (run) => [head(run, grant), overview(run), tabs(run, chosen)]),
   ];
 }
@@ -33,10 +33,11 @@ function overview(run) {
   const tone = run.is_idle ? "warn" : { failed: "bad", waiting: "warn" }[run.state] ?? "info";
   return [
     run.reason && notice(tone, null, run.reason, run.remedy),
-    h("div.panel.padded", h("pre.command", run.command), facts(
+    h("div.panel.padded", h("pre.command", run.work), facts(
       ["Id", h("span.mono", run.id)],
       ["Person", run.person],
       ["Submitted", time(run.submitted)],
+      ["Scheduled command", run.work !== run.command && h("span.mono", run.command)],
       ["Node", run.node.replaceAll(",", ", ")],
       ["GPUs", run.gpus],
       ["GPU load", gpuLoad(run)],

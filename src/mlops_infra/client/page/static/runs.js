@@ -15,7 +15,15 @@ const COLUMNS = [
 ];
 const SUBMITTED = { title: "Submitted", cell: (run) => time(run.submitted) };
 
+let listAddress = "#/runs";
+
+// Returns the address of the list as it was last seen, with its search and its page.
+export function lastList() {
+  return listAddress;
+}
+
 export function runsView() {
+  listAddress = withQuery({});
   const { q = "", cursor = "" } = route().query;
   const text = q.trim();
   const history = use("history", { query: { q: text, cursor }, seconds: 6 });
@@ -40,13 +48,13 @@ function description(run) {
   return [
     h("div.title", runLink(run.id, titleOf(run)), titleOf(run) && h("span.mono.muted", run.id),
       run.kind !== "run" && h("span.tag", run.kind), run.parent && h("span.muted", "from ", runLink(run.parent))),
-    h("div.command", { title: run.command }, run.command),
+    h("div.command", { title: run.work }, run.work),
     reason && h("div.reason", { class: run.is_idle ? "warn" : "" }, reason),
   ];
 }
 
 function matches(run, text) {
-  return [run.id, run.name, run.person, run.command].some((field) => field.toLowerCase().includes(text.toLowerCase()));
+  return [run.id, run.name, run.endpoint, run.person, run.command].some((field) => field.toLowerCase().includes(text.toLowerCase()));
 }
 
 function activeTable({ runs, in_sweeps }, text) {
@@ -66,8 +74,8 @@ function endedTable({ runs, older }, text, cursor) {
   const took = { title: "Ended after", class: "number", cell: (run) => run.seconds !== null && format.duration(run.seconds) };
   let content;
   if (runs.length) content = table("ended", [...COLUMNS, took, SUBMITTED], runs, { key: (run) => run.id });
-  else if (older) content = empty("The runs of this page are all still active");
-  else if (text) content = empty("No ended run matches", "The search looks at ids, names, people and commands.");
+  else if (older) content = empty(text ? "No ended run of this page matches" : "The runs of this page are all still active");
+  else if (text) content = empty("No ended run matches", "The search looks at ids, names, endpoints, people and commands.");
   else content = empty("No run has ended yet", "Runs stay here for as long as MLflow keeps them.");
   const pages = [
     cursor && h("a.button", { href: withQuery({ cursor: "" }), "data-key": "newest" }, "Newest"),

@@ -20,11 +20,12 @@ function schedulesTable(schedules) {
   ], schedules, { key: (schedule) => schedule.name });
 }
 
-function description({ name, command, last, is_outdated }) {
+function description({ name, command, present, last, is_outdated }) {
   return [
     h("strong", name),
     h("div.command", { title: command }, command),
-    last?.reason && h("div.reason", last.reason),
+    present?.reason && h("div.reason", `Active: ${present.reason}`),
+    last?.reason && h("div.reason", `Last: ${last.reason}`),
     is_outdated && h("div.reason", prose(`It runs the programs of an older release: \`mlops renew ${name}\``)),
   ];
 }

@@ -44,7 +44,7 @@ function ask(run, grant) {
     }
     refresh();
   };
-  show(`Stop ${whose} ${run.kind} ${run.name || run.id}?`, [h("pre.command", run.command), h("p", effect)], [
+  show(`Stop ${whose} ${run.kind} ${run.name || run.id}?`, [h("pre.command", run.work), h("p", effect)], [
     h("button", { onclick: closeDialog, autofocus: "" }, "Cancel"),
     h("button.danger", { onclick: stop }, `Stop ${run.id}`),
   ]);

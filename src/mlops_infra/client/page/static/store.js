@@ -74,11 +74,11 @@ export function refresh() {
   redraw();
 }
 
-// Moves the token from the address into the storage of this origin, where further tabs find it.
+// Moves the token out of the address. It may be an old one, so other tabs get it only once the server has accepted it.
 export function takeToken() {
   const token = new URLSearchParams(location.hash.slice(1)).get("token");
   if (!token) return;
-  localStorage.setItem("token", token);
+  sessionStorage.setItem("untried", token);
   history.replaceState(null, "", "#/");
   refresh();
 }
@@ -87,9 +87,15 @@ function urlOf(path, query) {
   return `api/${path}?${new URLSearchParams(query)}`;
 }
 
-function request(url, method) {
-  const headers = { Authorization: `Bearer ${localStorage.getItem("token")}` };
-  return fetch(url, { method, headers, signal: AbortSignal.timeout(method === "GET" ? 15_000 : 90_000) });
+async function request(url, method) {
+  const untried = sessionStorage.getItem("untried");
+  const headers = { Authorization: `Bearer ${untried ?? localStorage.getItem("token")}` };
+  const response = await fetch(url, { method, headers, signal: AbortSignal.timeout(method === "GET" ? 15_000 : 90_000) });
+  if (!untried) return response;
+  if (sessionStorage.getItem("untried") === untried) sessionStorage.removeItem("untried");
+  if (response.status === 401) return request(url, method);
+  localStorage.setItem("token", untried);
+  return response;
 }
 
 function poll() {

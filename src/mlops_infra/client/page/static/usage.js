@@ -4,20 +4,23 @@ import { h } from "./dom.js";
 import * as format from "./format.js";
 import { route, withQuery } from "./route.js";
 import { use } from "./store.js";
-import { bar, empty, figures, heading, runLink, section, shown, table } from "./widgets.js";
+import { bar, empty, figures, heading, notice, runLink, section, shown, table } from "./widgets.js";
 
 const PERIODS = ["7", "30", "90", "365"];
+const SECONDS = 30;
 
 export function usageView(grant) {
   const days = route().query.days ?? "30";
   const periods = PERIODS.map((each) =>
     h("a", { href: withQuery({ days: each }), "aria-current": each === days ? "true" : null }, `${each} days`));
-  const hours = grant?.has_queue === false ? null : use("hours", { query: { days }, seconds: 60 });
+  const hours = grant?.has_queue === false ? null : use("hours", { query: { days }, seconds: SECONDS });
   const content = hours ? shown(hours, hoursTable) : empty("GPU hours are not counted", "The queue counts them, and this platform has none.");
   return [
     heading("Usage", h("nav.segments", { "aria-label": "Period of GPU hours" }, periods)),
     section("GPU hours", hours?.data && `Since ${hours.data.since}. A bar shows the hours held, and its solid part those used`, content),
-    section("Storage", null, shown(use("storage", { seconds: 60 }), storageTables)),
+    section("Storage", grant && (grant.team ? `Of the team ${grant.team}` : "Of all who are in no team"),
+      shown(use("storage", { seconds: SECONDS }), storageTables)),
+    shown(use("weights", { seconds: SECONDS }), weightsTable),
   ];
 }
 
@@ -42,7 +45,7 @@ function hoursTable({ since, hours }) {
 }
 
 function storageTables(storage) {
-  const people = Object.entries(storage.people).sort(([, a], [, b]) => b - a);
+  const most = Math.max(...storage.shares.map(([, bytes]) => bytes), 1);
   const name = (run) => `${run.name}${run.deleted ? " (deleted in MLflow)" : ""}`;
   const link = (run) => (run.id && !run.deleted ? runLink(run.id, run.name) : name(run));
   return [
@@ -51,16 +54,25 @@ function storageTables(storage) {
       storage.bucket !== null && ["The team's bucket", format.size(storage.bucket)],
       storage.in_quota !== null && ["Left in the quota", format.size(storage.in_quota), `of ${format.size(storage.quota)}`],
       storage.in_store !== null && ["Left in the store", format.size(storage.in_store)]),
+    storage.notices.length > 0 && notice(storage.in_store === 0 ? "warn" : "info", null, ...storage.notices),
     h("div.pair",
-      people.length > 0 && table("stored", [
-        { title: "Person", class: "lead", cell: ([person]) => h("strong", person || "unknown") },
-        { title: "", class: "wide", cell: ([, bytes]) => bar(bytes / (people[0][1] || 1), "plain") },
+      storage.shares.length > 0 && section("By person", null, table("stored", [
+        { title: "Person", class: "lead", cell: ([person]) => h("strong", person) },
+        { title: "", class: "wide", cell: ([, bytes]) => bar(bytes / most, "plain") },
         { title: "Stored", class: "number", cell: ([, bytes]) => format.size(bytes) },
-      ], people),
-      storage.largest_runs.length > 0 && table("largest", [
-        { title: "Largest runs", class: "wide lead", cell: link },
+      ], storage.shares)),
+      storage.largest_runs.length > 0 && section("Largest runs", null, table("largest", [
+        { title: "Run", class: "wide lead", cell: link },
         { title: "Person", cell: (run) => run.person },
         { title: "Stored", class: "number", cell: (run) => format.size(run.bytes) },
-      ], storage.largest_runs)),
+      ], storage.largest_runs))),
   ];
+}
+
+function weightsTable(copies) {
+  return copies.length > 0 && section("Copies of weights", "They are in the team's bucket", table("weights", [
+    { title: "Copy", class: "wide lead mono", cell: (copy) => `${copy.url}/` },
+    { title: "Used by", class: "labelled", cell: (copy) => copy.used_by.join(", ") || "nothing" },
+    { title: "Stored", class: "number", cell: (copy) => format.size(copy.bytes) },
+  ], copies));
 }

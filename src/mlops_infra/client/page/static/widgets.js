@@ -54,23 +54,25 @@ export function failure(error) {
 }
 
 // Draws a part's data. A part that could not be read is never drawn as an empty one.
-export function shown(part, draw) {
+// `others` are further parts that `draw` uses. If one of them is out of date, so is the whole.
+export function shown(part, draw, ...others) {
   if (part.data === null) {
     if (part.error) return failure(part.error);
     if (connection.isGone) return empty("This could not be read");
     return h("div.loading", part.isLate ? "The platform has not answered yet…" : "Loading…");
   }
-  const stale = isStale(part);
-  const brief = part.error?.brief ?? "The platform is slow to answer";
-  const warning = stale && !connection.isGone;
+  const [oldest] = [part, ...others].filter(isStale).sort((a, b) => a.time - b.time);
+  const brief = oldest?.error?.brief ?? "The platform is slow to answer";
+  const warning = oldest && !connection.isGone;
   return [
-    warning && notice("warn", `${brief}. This is as of ${format.clock(part.time)}.`, part.error?.remedy),
-    h("div.part", { class: stale ? "stale" : "" }, draw(part.data)),
+    warning && notice("warn", `${brief}. This is as of ${format.clock(oldest.time)}.`, oldest.error?.remedy),
+    h("div.part", { class: oldest ? "stale" : "" }, draw(part.data)),
   ];
 }
 
 export function badge(state, exitCode) {
-  return h("span.badge", { class: TONES[state] ?? "" }, exitCode ? `${state} (${exitCode})` : state);
+  const text = exitCode && state !== "stopped" ? `${state} (exit code ${exitCode})` : state;
+  return h("span.badge", { class: TONES[state] ?? "" }, text);
 }
 
 export function bar(share, tone = "") {
