@@ -50,7 +50,11 @@ def time_runs(client: Client, names: dict[str, str]) -> None:
             timed(method, run)
         timed(client.pull, run, names["out"])
         timed(client.remove_files, run)
-    timed(client.storage)
+        timed(client.reports, [run])
+    for method in (client.storage, client.runs, client.secrets, client.webhooks):
+        timed(method)
+    timed(client.set_secret, "OF_THE_BENCHMARK", "a value")
+    timed(client.remove_secret, "OF_THE_BENCHMARK")
     timed(client.trials, names["sweep"])
     if sweep := timed(client.sweep, ["echo", "{n}"], {"n": [1, 2]}, small):
         timed(client.stop, sweep)

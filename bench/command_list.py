@@ -51,6 +51,10 @@ CLIENT = (
     Case("run --dry-run python train.py"),
     Case("run --dry-run python digits.py"),
     Case("run --name={new}-run --experiment={person} --cpus=0.05 python train.py", START),
+    Case("wait {new}-run"),
+    Case("ps {new}-run {old}"),
+    Case("secret list"),
+    Case("webhook list"),
     Case("pull {new}-run --to={out}"),
     Case("rm {new}-run --yes"),
     Case("notebook --name={new}-book --experiment={person} --cpus=0.05 --no-browser", CHANGE, until=URL),
@@ -147,11 +151,16 @@ METHODS = {
     **dict.fromkeys(("run", "sweep", "schedule", "serve", "get", "logs", "files", "pull", "storage", "trials"), READ),
     **dict.fromkeys(("get_schedule", "pause_schedule", "resume_schedule", "start_schedule", "remove_schedule"), READ),
     **dict.fromkeys(("remove_files", "endpoint", "promote", "end_probation", "key", "callers", "remove"), READ),
+    **dict.fromkeys(("runs", "reports", "secrets", "set_secret", "remove_secret", "webhooks"), READ),
     **dict.fromkeys(("wait", "stop", "add_key", "replace_key", "withdraw_key"), START),
     "rollback": CHANGE,
 }
 """The aim of each method of the Python API. bench/command_client.py calls them."""
-METHODS_NOT_TIMED = {"remove_unsaved": "it needs a full store", "start": "`run` calls it"}
+METHODS_NOT_TIMED = {
+    "remove_unsaved": "it needs a full store",
+    "start": "`run` calls it",
+    **dict.fromkeys(("set_webhook", "test_webhook", "remove_webhook"), "it needs a receiver"),
+}
 
 VIEWS = (
     "gpus",

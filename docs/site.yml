@@ -24,6 +24,7 @@ nav:
           - how-to/failed-run.md
           - how-to/queue.md
           - how-to/schedule.md
+          - how-to/agents.md
           - how-to/log-a-run.md
           - how-to/existing-projects.md
           - how-to/own-image.md

@@ -22,6 +22,8 @@ class ExitCode(IntEnum):
     CONFIG = 5
     USAGE = 64
     """Not 2, which Click uses: 2 means pending changes here."""
+    TIMED_OUT = 75
+    """`mlops wait` has given up, and the runs continue. Not 124, which a run has after its own time limit."""
     INTERRUPTED = 130
 
 

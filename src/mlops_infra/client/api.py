@@ -16,14 +16,17 @@ from mlops_infra.client.base.login import current, outer_run
 from mlops_infra.client.base.run_options import EndpointOptions, Options, check_type, check_words
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import RunSize, Storage, storage_of
+from mlops_infra.client.base.team_values import read_values
 from mlops_infra.client.project.defaults import completed
 from mlops_infra.client.project.env_files import EnvFiles, read_env_files
 from mlops_infra.client.runs import runs, schedules
 from mlops_infra.client.runs.follow import Follower
+from mlops_infra.client.runs.inputs import refuse_inputs_of_runs, refuse_moving_inputs
 from mlops_infra.client.runs.inside import next_child_id
 from mlops_infra.client.runs.prepare import check_request, submission_of_run, submission_of_tree
 from mlops_infra.client.runs.pull import Pulled, pull
 from mlops_infra.client.runs.remove import Removal, Removed, check_not_removed, give_up, waiting_files
+from mlops_infra.client.runs.reports import Report, as_they_are, reports_of, runs_of_sweep
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import after_stop, final_state
 from mlops_infra.client.runs.saved_files import Listing, list_files
@@ -34,10 +37,15 @@ from mlops_infra.client.runs.timetable import summer_time_warning, timetable_of
 from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.client.serving import endpoints, promotion
 from mlops_infra.client.serving.endpoint_keys import Caller, Keys
-from mlops_infra.client.serving.endpoint_state import Candidate, Probation, Traffic
+from mlops_infra.client.serving.endpoint_state import Candidate, FailedRelease, Probation, Traffic
 from mlops_infra.client.serving.endpoints import Endpoint
+from mlops_infra.client.team import secrets as team_secrets
+from mlops_infra.client.team import webhooks as team_webhooks
+from mlops_infra.client.team.secrets import Secret
+from mlops_infra.client.team.webhooks import Webhook
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
+from mlops_infra.pod.contract.team_values import OF_TEAM_TAG, WEBHOOKS
 from mlops_infra.pod.jobs.trials import Trial
 
 if TYPE_CHECKING:
@@ -50,18 +58,22 @@ __all__ = [
     "Client",
     "Endpoint",
     "EndpointOptions",
+    "FailedRelease",
     "InfraError",
     "Listing",
     "Options",
     "Probation",
     "Pulled",
     "Removed",
+    "Report",
     "Run",
     "RunSize",
     "Schedule",
+    "Secret",
     "Storage",
     "Traffic",
     "Trial",
+    "Webhook",
 ]
 
 _DEFAULTS, _ENDPOINT_DEFAULTS = Options(), EndpointOptions()
@@ -109,7 +121,9 @@ class Client:
         snapshot: str = "",
     ) -> Run:
         """Starts a run, and returns it at once."""
-        return self.start(self.prepare_run(command, options, again=again, resume=resume, snapshot=snapshot))
+        submission = self.prepare_run(command, options, again=again, resume=resume, snapshot=snapshot)
+        submission.choose_input(is_passed=False)
+        return self.start(submission)
 
     @explaining()
     def sweep(
@@ -176,6 +190,22 @@ class Client:
         if found.state == "waiting" and (job := session.api("GET", f"jobs/{found.job}")):
             (found,) = runs.with_reasons(session, [job])
         return runs.with_notes(found, notes_by_run(session))
+
+    @explaining()
+    def runs(self, *, with_ended: bool = False) -> list[Run]:
+        """Returns the runs of `mlops ps`, or with `with_ended` those of `mlops ps --all`. The oldest is first."""
+        session = self.session
+        return runs.all_runs(session, runs.own_jobs(session)) if with_ended else runs.runs_under_way(session)
+
+    @explaining()
+    def reports(self, wanted: Sequence[Run | str]) -> list[Report]:
+        """Returns runs as they are now, with their parameters and last metrics. A sweep stands for its started runs."""
+        check_type("wanted", wanted, list | tuple, "a list of runs or ids")
+        session = self.session
+        found: list[Run] = []
+        for run in map(self._find, wanted):
+            found += (runs_of_sweep(session, run) if run.kind == "sweep" else []) or [run]
+        return reports_of(session, as_they_are(session, found)) if found else []
 
     @explaining()
     def wait(self, run: Run | str, *, show: Callable[[str], None] | None = None, timeout: float | None = None) -> Run:
@@ -284,6 +314,41 @@ class Client:
             if problem:
                 raise problem
         return stopped[0]
+
+    @explaining()
+    def secrets(self) -> list[Secret]:
+        """Returns the team's secrets, without their values."""
+        return team_secrets.list_secrets(self.session)
+
+    @explaining()
+    def set_secret(self, name: str, value: str) -> None:
+        """Stores a secret for the team, which `Options(secrets=[name])` takes unless the environment has it."""
+        team_secrets.set_secret(self.session, name, value, self._say)
+
+    @explaining()
+    def remove_secret(self, name: str, *, in_use: bool = False) -> None:
+        """Removes a secret of the team. `in_use` allows that although a schedule will fail without it."""
+        team_secrets.remove_secret(self.session, name, in_use=in_use)
+
+    @explaining()
+    def webhooks(self) -> list[Webhook]:
+        """Returns the team's webhooks, without their URLs."""
+        return team_webhooks.list_webhooks(self.session)
+
+    @explaining()
+    def set_webhook(self, name: str, url: str) -> None:
+        """Stores a webhook for the team, and tests it. After a failed test it stays, and InfraError is raised."""
+        team_webhooks.set_webhook(self.session, name, url, self._say)
+
+    @explaining()
+    def test_webhook(self, name: str) -> None:
+        """Sends a test message from the platform. Raises InfraError unless the webhook takes it."""
+        team_webhooks.send_test(self.session, name, self._say)
+
+    @explaining()
+    def remove_webhook(self, name: str) -> None:
+        """Removes a webhook."""
+        team_webhooks.remove_webhook(self.session, name)
 
     @explaining()
     def storage(self) -> Storage:
@@ -422,6 +487,7 @@ class Client:
         check_request(command, options, self._folder)
         schedules.check_name(options.name)
         options, env_files = completed(options, "run", self._folder, self._say)
+        refuse_moving_inputs(options, command)
         timetable = timetable_of(every, time_zone, deadline, options.limits().get("seconds", 0), keep_last)
         if warning := summer_time_warning(timetable):
             self._say(warning)
@@ -442,6 +508,10 @@ class Client:
                 remedy = f"Choose another --name, or remove that one first: mlops stop {earlier.name}"
                 raise InfraError(f"{earlier.person} has a schedule {earlier.name}", remedy=remedy)
             self._say(f"this replaces your schedule {earlier.name}: {earlier.command} at {earlier.every}")
+        if names := submission.follow_team_secrets():
+            submission.recipe = replace(submission.recipe, tags=submission.recipe.tags | {OF_TEAM_TAG: " ".join(names)})
+        if not read_values(self.session, WEBHOOKS):
+            self._say("the team has no webhook, so no member is notified if it fails. Add one: mlops webhook set NAME")
         return _below_outer_run(submission, list(command), options, timetable)
 
     def prepare_removal(self, run: Run | str, paths: Sequence[str]) -> Removal:
@@ -474,6 +544,7 @@ class Client:
             raise UsageError("An endpoint takes no nodes, time, priority, save_limit, experiment or with_mlops")
         if options.name:
             raise UsageError("The name of an endpoint belongs in EndpointOptions")
+        refuse_inputs_of_runs(options)
         check_version(words, endpoint, resume)
         version = NewVersion.prepare(self.session, words, endpoint, options, self._folder, self._say)
         if resume:

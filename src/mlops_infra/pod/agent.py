@@ -25,7 +25,7 @@ from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.run_error import DISK_REMEDY, MEMORY_REMEDY, RunError
-from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, IDLE_TAG, Tracking, tags_of
+from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, IDLE_TAG, Tracking, keep_problem, tags_of
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG, WAITS, conditions, is_leaving, state_of
@@ -33,10 +33,13 @@ from mlops_infra.pod.contract.load import STOPPED_AS_IDLE
 from mlops_infra.pod.contract.names import ORDER_FILE
 from mlops_infra.pod.contract.order import Order, Result, Rollout
 from mlops_infra.pod.contract.recipe import Needs
+from mlops_infra.pod.contract.run_input import INPUT_TAG
 from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explain_packages, last_output
+from mlops_infra.pod.install.git_answers import answer_for_git
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed
 from mlops_infra.pod.install.mlflow_runs import allow_own_runs
+from mlops_infra.pod.interactive.run_input import AGAIN, RunInput
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.failed_starts import refuse_another_start
 from mlops_infra.pod.jobs.lost_peers import leave_if_peer_is_lost
@@ -47,6 +50,7 @@ from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
 from mlops_infra.pod.node_cache.folder_check import check_folders
 from mlops_infra.pod.node_cache.source import digest_of_data
+from mlops_infra.pod.node_cache.stored_inputs import StoredInputs
 from mlops_infra.pod.node_cache.weights import copy_weights
 from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
 from mlops_infra.pod.saving.watch import Ending
@@ -72,6 +76,7 @@ class Agent:
         self.keeping: Keeping | None = None
         self.installed: Installed | None = None
         self.monitor: Monitor | None = None
+        self.input = RunInput(CONTROL) if INPUT_TAG in order.recipe.tags else None
         self.home, self.view = HomeCache(self.log.say), cache.view_of(self.job.pod_name)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
         signal.signal(signal.SIGIO, signal.SIG_IGN)
@@ -120,6 +125,7 @@ class Agent:
         if recipe.has_program:
             sets = DataSets(self.order.cache_size, self.log.say, self.job.stopping)
             when_possible(lambda: sets.provide_all(recipe.data.values(), self.view))
+            when_possible(lambda: StoredInputs(self.tracking, sets).provide_all(recipe.data.values(), self.view))
         if rollout := self.order.rollout:
             self.release(rollout, keeping, files)
             return 0
@@ -244,6 +250,10 @@ class Agent:
             lines.append(f'export PATH="{ENVIRONMENT}/bin:$PATH"')
         if self.recipe.client:
             lines += ACTIVATION
+        if self.installed:
+            lines += answer_for_git(self.recipe.tags)
+        if self.input:
+            lines += self.input.connect(self.job, self.program.kill)
         own = {name: value for name, value in values.items() if name not in self.recipe.env}
         return "\n".join([*lines, *(f"export {name}={shlex.quote(str(value))}" for name, value in own.items())])
 
@@ -288,6 +298,8 @@ class Agent:
         """Returns the result of the program, with the cause of its failure if there is evidence for one."""
         if not code or self.job.stopping.is_set():
             return Result(code)
+        if self.input and self.input.is_cut and code > 128:
+            return Result(1, "It was ended, because the connection that has its input was lost.", AGAIN)
         if self.keeping and self.keeping.has_filled_disk:
             return Result(1, DISK_IS_USED_UP, DISK_REMEDY)
         if code == 128 + signal.SIGKILL and self.has_run_out_of_memory():
@@ -360,6 +372,9 @@ class Agent:
         else:
             status = ""
         self.stop_what_it_has_started(status)
+        if reports:
+            with suppress(RequestError):
+                keep_problem(self.tracking, self.identity.run, result.problem, result.remedy)
         if keeping:
             keeping.leave(status, result.exit_code if reports else None)
         if is_stopped:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import signal
 import sys
@@ -33,6 +34,7 @@ from mlops_infra.pod.contract.jobs import (
 from mlops_infra.pod.contract.names import ORDER_FILE, RESULT, SCHEDULE_LOGIN, job_name_of
 from mlops_infra.pod.contract.order import Order, Result
 from mlops_infra.pod.contract.store_needs import UnreadableNeedsError
+from mlops_infra.pod.contract.team_values import TEAM_SECRETS, names_of_team, values_in
 from mlops_infra.pod.jobs.children import Launcher, recorded, stop_jobs, without_origin
 from mlops_infra.pod.jobs.images import ImageUnknownError
 from mlops_infra.pod.jobs.last_files import unsaved_runs
@@ -172,7 +174,7 @@ class Starter:
             launcher = Launcher(self._order, self._api, self._tracking)
             image = launcher.newest_image(self._id, seconds=max(int(self._deadline - time.time()), 1))
             recipe = replace(self._order.recipe, kind="run", timetable=None, tags=tags, image=image)
-            secret = login["data"] | own_secret.get("data", {})
+            secret = login["data"] | own_secret.get("data", {}) | self._secrets_of_team()
             launcher.start(self._id, with_values_from(recipe, texts_of(own_secret)), secret)
             say(f"started {self._id}")
         self._api(
@@ -180,6 +182,16 @@ class Starter:
         )
         self._has_started, self._obstacle = True, ""
         return True
+
+    def _secrets_of_team(self) -> dict[str, str]:
+        """Returns the present values of those that the schedule takes, as a Secret's data. Raises RunError."""
+        data = {}
+        stored = values_in(self._api("GET", f"secrets/{TEAM_SECRETS}"))
+        for name in names_of_team(self._order.recipe.tags):
+            if name not in stored:
+                raise RunError(f"The team's secret {name} was removed.", f"mlops secret set {name}")
+            data[name] = base64.b64encode(stored[name].value.encode()).decode()
+        return data
 
     def _is_wanted(self, *, since: float) -> bool:
         """`since` is the time of the schedule's last change."""

@@ -182,3 +182,9 @@ def write_output(stream: TextIO, text: str) -> None:
     encoding = stream.encoding or "utf-8"
     stream.write(("".join(pieces) if stream.isatty() else text).encode(encoding, "backslashreplace").decode(encoding))
     stream.flush()
+
+
+def write_unchanged(stream: TextIO, data: bytes) -> None:
+    """Writes the output of a program to which the user has given the terminal, as ssh would."""
+    stream.buffer.write(data)
+    stream.flush()

@@ -179,6 +179,8 @@ class StandInKubernetes(dict):
                     raise RequestError("", 422, "the test has failed")
         elif method == "PATCH":
             merge(self[name], body)
+            if name.startswith("secrets/") and "stringData" in self[name]:
+                merge(self[name]["stringData"], dict.fromkeys(body.get("data", ())))
             _encode_strings(self[name])
         self._control(name)
         return deepcopy(self[name])

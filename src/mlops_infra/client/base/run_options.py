@@ -48,6 +48,11 @@ class Options:
     experiment: str = ""
     with_mlops: bool = False
 
+    @property
+    def models(self) -> list[str]:
+        """The models among the packages."""
+        return [package for package in self.packages if package.startswith("models:")]
+
     def __post_init__(self) -> None:
         if self.name != "" and not (isinstance(self.name, str) and is_run_name(self.name)):
             remedy = "Use up to 63 letters, digits, `.`, `_` and `-`, which do not look like an id."
@@ -243,9 +248,12 @@ def data_sets(given: Sequence[str]) -> dict[str, str]:
     found: dict[str, str] = {}
     for text in given:
         _refuse_home_folder(text)
-        parts = re.fullmatch(r"((?:s3://[\w.-]+|[\w{][\w{}-]*)(?:/.*)?):(/[^/:][^:]*)", text, re.ASCII)
+        parts = re.fullmatch(r"((?:s3://[\w.-]+|run:[\w.-]+|[\w{][\w{}-]*)(?:/.*)?):(/[^/:][^:]*)", text, re.ASCII)
         if not parts or "/.." in parts[2]:
-            remedy = "Write it as s3://datasets/images:/data, or as NAME:/data for a folder in `mlops ps --all`."
+            remedy = (
+                "Write it as s3://datasets/images:/data, as run:NAME:/data for a run's files, "
+                "or as NAME:/data for a folder in `mlops ps --all`."
+            )
             raise UsageError(f"--data {text} does not name objects and a folder", remedy=remedy)
         folder = PurePosixPath(parts[2])
         for other in map(PurePosixPath, (*_TAKEN.split(), *found)):

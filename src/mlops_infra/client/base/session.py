@@ -145,10 +145,10 @@ class Session:
         return self._streams.websocket(path_of(self.namespace, f"pods/{pod}/exec"), **options)
 
     @asynccontextmanager
-    async def connect(self, pod: str, port: int) -> AsyncIterator[Tunnel]:
+    async def connect(self, pod: str, port: int, **options: Any) -> AsyncIterator[Tunnel]:
         """Connects to a port on a pod's loopback, through the API server."""
         path = path_of(self.namespace, f"pods/{pod}/portforward")
-        async with self._streams.websocket(path, params={"ports": port}) as socket:
+        async with self._streams.websocket(path, params={"ports": port}, **options) as socket:
             # Each of the two channels begins with the port's number.
             for _ in range(2):
                 await socket.receive_bytes(20)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 import webbrowser
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import asdict
 from socket import socket
 
@@ -12,16 +13,26 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.notebook import Forward
+from mlops_infra.client.runs.reports import for_json
 from mlops_infra.client.runs.runs import Run, stop, stop_with_children, wait_until_saved
 from mlops_infra.client.runs.save_status import Kept, after_stop, final_state
 from mlops_infra.client.runs.submit import trials_of
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.pod.common.run_error import IMAGE_REMEDY
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.terminal.console import write_unchanged
 
 
-def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = lambda: None) -> Run:
-    """Follows a run until it ends or is held. After Ctrl-C it asks whether to stop it, and raises KeyboardInterrupt."""
+def follow(
+    follower: Follower,
+    screen: Screen,
+    each_step: Callable[[], None] = lambda: None,
+    interrupted: Callable[[Session, Screen, Run], None] | None = None,
+) -> Run:
+    """Follows a run until it ends or is held.
+
+    After Ctrl-C it calls `interrupted`, or else asks whether to stop the run. Then it raises KeyboardInterrupt.
+    """
     try:
         with follower:
             for run in follower.steps():
@@ -33,7 +44,7 @@ def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = l
                     raise InfraError(f"{run.id} was stopped: {run.reason}", remedy=IMAGE_REMEDY)
     except KeyboardInterrupt:
         if not follower.run.has_ended:
-            _offer_to_stop(follower.session, screen, follower.run)
+            (interrupted or _offer_to_stop)(follower.session, screen, follower.run)
         raise
     return follower.run
 
@@ -42,6 +53,10 @@ def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
     if not (screen.can_ask and screen.agrees(f"Stop {run.id}? If not, it keeps running in the background.")):
         screen.say(_how_to_return(run))
         return
+    _stop_and_report(session, screen, run)
+
+
+def _stop_and_report(session: Session, screen: Screen, run: Run) -> None:
     stopped = stop_with_children(session, run)
     if not any(each.has_program for each in stopped):
         screen.say(f"{run.id} is stopped")
@@ -88,6 +103,28 @@ def attend(session: Session, screen: Screen, run: Run, *, detach: bool) -> int:
     return conclude(session, screen, follow(Follower(session, run, screen.log, screen.say), screen))
 
 
+def attend_with_input(session: Session, screen: Screen, run: Run) -> int:
+    """Follows a run of `mlops run -i`, and passes standard input to it. Without this command it cannot go on."""
+    from mlops_infra.client.runs.input_sender import InputSender
+
+    def show_unchanged(_: str, data: bytes) -> None:
+        write_unchanged(sys.stdout, data)
+
+    announce(session, screen, run, detach=False)
+    sender = InputSender(session)
+    follower = Follower(session, run, show_unchanged if sender.has_terminal else screen.log, screen.say)
+
+    def connect() -> None:
+        if follower.run.has_ended:
+            sender.close()
+        elif follower.pods:
+            sender.connect(follower.pods[0]["metadata"]["name"])
+
+    with closing(sender):
+        ended = follow(follower, screen, connect, interrupted=_stop_and_report)
+    return conclude(session, screen, ended)
+
+
 def conclude(session: Session, screen: Screen, run: Run) -> int:
     """Says how a run has ended, and returns its exit code."""
     if run.state == "saving":
@@ -97,7 +134,7 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
     run, kept = final_state(session, run)
     shape = asdict(run)
     if run.kind == "sweep" and screen.as_json:
-        shape["trials"] = list(map(asdict, trials_of(session, run)))
+        shape["trials"] = [asdict(one) | {"metrics": for_json(one.metrics)} for one in trials_of(session, run)]
     screen.answer(shape)
     if run.reason:
         reason = run.reason.splitlines()[0]

@@ -18,6 +18,8 @@ from mlops_infra.client.cli import (
     schedule_commands,
     serve_commands,
     start_commands,
+    team_commands,
+    wait_commands,
 )
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.repeats import refuse_repeats
@@ -39,9 +41,11 @@ app = typer.Typer(
 app.add_typer(start_commands.app)
 app.add_typer(exec_commands.app)
 app.add_typer(run_commands.app)
+app.add_typer(wait_commands.app)
 app.add_typer(page_commands.app)
 app.add_typer(serve_commands.app)
 app.add_typer(schedule_commands.app)
+app.add_typer(team_commands.app)
 app.add_typer(remove_commands.app)
 app.add_typer(renew_commands.app)
 
@@ -103,6 +107,9 @@ def env(
 @app.command()
 def docs(
     name: str = typer.Argument("", metavar="PAGE", help="Default: list the pages."),
+    install: Path | None = typer.Option(
+        None, "--install", metavar="FOLDER", help="Write the page `agents` as a skill, such as into .agents/skills."
+    ),
     as_json: bool = shared.JSON,
 ) -> None:
     """Show a page of the manual. It needs no login.
@@ -110,8 +117,13 @@ def docs(
     \b
     Examples:  mlops docs run
                mlops docs distributed
-               mlops docs serve
+               mlops docs agents --install .claude/skills
     """
+    from mlops_infra.client.cli.skill import install_skill
     from mlops_infra.terminal.manual import show_manual
 
-    show_manual(name, as_json=as_json)
+    if install is None:
+        show_manual(name, as_json=as_json)
+        return
+    file = install_skill(name, install)
+    Screen(as_json=as_json).answer({"file": str(file)}, f"The skill is in {file}.")

@@ -23,7 +23,9 @@ CPUS = typer.Option(None, "--cpus", metavar="N", help="CPUs to reserve. It may u
 MEMORY = typer.Option(None, "--memory", metavar="SIZE", help="Memory to reserve, such as 16G. This is also its limit.")
 TIME = typer.Option(None, "--time", metavar="SPAN", help="Stop it after this time, such as 90m, 12h or 2d.")
 ENV = typer.Option([], "--env", "-e", metavar="NAME=VALUE", help="Set an environment variable (repeatable).")
-SECRET = typer.Option([], "--secret", metavar="NAME", help="Pass this environment variable as a secret (repeatable).")
+SECRET = typer.Option(
+    [], "--secret", metavar="NAME", help="Pass this variable of the shell, or else the team's secret (repeatable)."
+)
 ENV_FILE = typer.Option(
     [], "--env-file", metavar="FILE", help="Pass the variables of this file, such as .env, as secrets (repeatable)."
 )
@@ -31,7 +33,8 @@ WITH = typer.Option(
     [],
     "--with",
     metavar="PACKAGE",
-    help="Install this too: a package, conda:PACKAGE, .[EXTRA], pixi:ENVIRONMENT, or a file of packages (repeatable).",
+    help="Install this too: a package, conda:PACKAGE, .[EXTRA], pixi:ENVIRONMENT, a file of packages, or "
+    "models:/NAME@ALIAS with its own packages (repeatable).",
 )
 PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
 AS_OF = typer.Option(
@@ -48,7 +51,7 @@ DATA = typer.Option(
     [],
     "--data",
     metavar="SOURCE:PATH",
-    help="Mount s3://BUCKET/PATH, or a data folder NAME[/SUBFOLDER], read-only (repeatable).",
+    help="Mount s3://BUCKET/PATH, a run's files run:NAME, or a data folder NAME[/SUBFOLDER], read-only (repeatable).",
 )
 SAVE_LIMIT = typer.Option(
     None,

@@ -18,6 +18,9 @@ app = typer.Typer()
 
 @app.command()
 def ps(
+    names: list[str] | None = typer.Argument(
+        None, metavar="ID", help="Show or compare these runs, with their parameters and metrics."
+    ),
     all_: bool = typer.Option(
         False,
         "--all",
@@ -29,6 +32,14 @@ def ps(
     """List runs, notebooks, schedules and endpoints. Shows each run's load, or why it is waiting."""
     from mlops_infra.client.cli.listing import show_all, show_under_way
 
+    if names:
+        from mlops_infra.client.cli.reports import show_comparison
+
+        if all_:
+            raise UsageError("--all takes no ids")
+        screen = Screen(as_json=as_json)
+        show_comparison(screen, shared.client(screen).reports(names))
+        return
     show = show_all if all_ else show_under_way
     show(Screen(as_json=as_json), shared.session())
 

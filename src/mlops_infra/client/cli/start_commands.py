@@ -14,6 +14,8 @@ from mlops_infra.client.cli.screen import Screen
 from mlops_infra.errors import UsageError
 
 app = typer.Typer()
+_NEED_INPUT = ("sh", "bash", "zsh", "fish", "python", "python3", "ipython")
+"""Without arguments these do nothing but read commands."""
 
 
 @app.command(context_settings={"allow_interspersed_args": False})
@@ -78,6 +80,9 @@ def run(
         metavar="N",
         help="For --every: keep only the files of the last N runs, and of the last successful one.",
     ),
+    interactive: bool = typer.Option(
+        False, "--interactive", "-i", help="Pass standard input, with a terminal if there is one: for pdb or a shell."
+    ),
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,
@@ -104,7 +109,13 @@ def run(
         raise UsageError("A schedule cannot be a sweep", remedy="Schedule a script that has `mlops run --each …`.")
     if (every is not None or each) and (again or resume or snapshot):
         raise UsageError("--every and --each take a command, and neither --again nor --resume")
-    from mlops_infra.client.cli.attached import attend
+    if interactive and (detach or each or every is not None):
+        raise UsageError("-i needs you to stay attached, and so excludes --detach, --each and --every")
+    if not interactive and command and len(command) == 1 and Path(command[0]).name in _NEED_INPUT:
+        remedy = f"Add -i, as in: mlops run -i -- {command[0]}"
+        raise UsageError(f"{command[0]} would end at once, because a run has no standard input", remedy=remedy)
+    from mlops_infra.client.cli.attached import attend, attend_with_input
+    from mlops_infra.client.runs.input_sender import has_waiting_input
     from mlops_infra.client.runs.last_run import remember_run
     from mlops_infra.client.runs.sweeps import USUAL_AT_MOST, parse_each
 
@@ -119,13 +130,18 @@ def run(
         prepared = client.prepare_sweep(words, parse_each(each), options, at_most=limit)
     else:
         prepared = client.prepare_run(words, options, again=again, resume=resume, snapshot=snapshot, at_most=at_most)
+    prepared.choose_input(is_passed=interactive)
     if dry_run:
         screen.objects(prepared.draft())
         return 0
     started = client.start(prepared)
+    if not interactive and has_waiting_input():
+        screen.say("standard input has data, which the run does not get. To pass it, add -i.")
     if started.kind == "schedule" and not detach:
         return schedule_commands.attend_set_up(client, screen, started)
     remember_run(client.session, Path(), started.id)
+    if interactive:
+        return attend_with_input(client.session, screen, started)
     return attend(client.session, screen, started, detach=detach)
 
 

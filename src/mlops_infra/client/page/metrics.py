@@ -8,7 +8,8 @@ from dataclasses import asdict
 from itertools import groupby
 from threading import Lock
 
-from mlops_infra.client.runs.runs import Run, search_runs
+from mlops_infra.client.runs.reports import json_number, mlflow_runs_of
+from mlops_infra.client.runs.runs import Run
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.tracking import Tracking, metric_value
 from mlops_infra.pod.jobs.trials import Trial
@@ -16,15 +17,11 @@ from mlops_infra.pod.jobs.trials import Trial
 STRETCHES = 400
 """A long metric is drawn by the extremes of so many stretches."""
 _PAGE_SIZE = 5000
-_MOST_MLFLOW_RUNS = 20
 
 
 def list_metrics(tracking: Tracking, experiments: Sequence[str], run: Run) -> Json:
     """Returns the parameters, and the last point of each metric, also of MLflow runs that the program has started."""
-    everywhere = sorted({*experiments, run.experiment_id})
-    found = search_runs(tracking, everywhere, f"tags.`mlops.id` = '{run.id}'", _MOST_MLFLOW_RUNS)
-    if run.run not in (recorded["info"]["run_id"] for recorded in found):
-        found.append(tracking.get("runs/get", run_id=run.run)["run"])
+    found = mlflow_runs_of(tracking, experiments, run)
     metrics = []
     parameters: dict[str, str] = {}
     for recorded in found:
@@ -81,7 +78,9 @@ def sweep_rows(trials: Sequence[Trial], present: Mapping[str, Run]) -> list[Json
     rows = []
     for trial in trials:
         row = asdict(trial)
-        row["metrics"] = {key: _number(value) for key, value in trial.metrics.items() if not key.startswith("system/")}
+        row["metrics"] = {
+            key: json_number(value) for key, value in trial.metrics.items() if not key.startswith("system/")
+        }
         if run := present.get(trial.id):
             row |= {"state": run.state, "exit_code": run.exit_code}
         rows.append(row)
@@ -90,9 +89,4 @@ def sweep_rows(trials: Sequence[Trial], present: Mapping[str, Run]) -> list[Json
 
 def _point(metric: Json) -> list[float | str]:
     """Returns the step, the time in milliseconds, and the value."""
-    return [int(metric.get("step", 0)), int(metric.get("timestamp", 0)), _number(metric_value(metric))]
-
-
-def _number(value: float) -> float | str:
-    """JSON has neither NaN nor infinity, so these become text."""
-    return value if math.isfinite(value) else str(value)
+    return [int(metric.get("step", 0)), int(metric.get("timestamp", 0)), json_number(metric_value(metric))]

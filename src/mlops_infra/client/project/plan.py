@@ -22,7 +22,7 @@ from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import Index
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.environment import OFFERED_AS_OF
-from mlops_infra.pod.common.providers import package_of
+from mlops_infra.pod.common.providers import is_known, package_of
 from mlops_infra.pod.contract.recipe import Needs
 
 CONDA = "conda:"
@@ -159,7 +159,12 @@ def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Call
         return [module for module, name in names if not any(name in other for other in given)]
 
     def options(modules: Sequence[str]) -> str:
-        return " ".join(f"--with {shlex.quote(package)}" for package in dict.fromkeys(map(package_of, modules)))
+        packages = dict.fromkeys(package_of(module) for module in modules if is_known(module))
+        text = " ".join(f"--with {shlex.quote(package)}" for package in packages)
+        if unknown := [module for module in modules if not is_known(module)]:
+            # A package with such a module's name may be a stranger's.
+            return f"{text} --with PACKAGE (look up which has {', '.join(unknown)})".strip()
+        return text
 
     certain, possible = missing(imports.certain), missing(imports.possible)
     # It may find a module in the shared folder or in a data set.
@@ -169,12 +174,12 @@ def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Call
         if plan.has_other_sources:
             raise InfraError(
                 f"{words[1]} imports {', '.join(certain)}, and no dependency file is in use",
-                remedy=f"Use the file that is named above, or add {options(certain)}. These names are guessed.",
+                remedy=f"Use the file that is named above, or add {options(certain)}.",
             )
         raise InfraError(
             f"{words[1]} imports {', '.join(certain)}, and no file of the project names its dependencies",
             details=f"In some cases it also imports {', '.join(possible)}." if possible else "",
-            remedy=f"Add {options(certain)}, or write a requirements.txt. Check the names: they are guessed.",
+            remedy=f"Add {options(certain)}, or write a requirements.txt.",
         )
     if certain:
         say(f"the code imports {', '.join(certain)}. Unless other packages bring that, add {options(certain)}")

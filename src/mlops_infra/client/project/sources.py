@@ -61,11 +61,11 @@ class Source:
 
 def find_source(tree: Tree, words: Sequence[str], more: Sequence[str] = ()) -> Source:
     """Returns where the packages of a command come from. `more` are the values of --with. Raises InfraError."""
-    files = [PurePosixPath(path_of(tree, given)) for given in more if _is_file(tree, given)]
+    files = [PurePosixPath(path_of(tree, given)) for given in more if is_file(tree, given)]
     if missing := [file for file in files if str(file) not in tree.files]:
         raise UsageError(f"--with names {missing[0]}, which is not among the project's files")
     try:
-        source = _first_source(tree, words, [given for given in more if not _is_file(tree, given)], files)
+        source = _first_source(tree, words, [given for given in more if not is_file(tree, given)], files)
         for file in files:
             if _is_for_pip(tree, file):
                 lines = requirements.lines_of(tree, file, PurePosixPath(source.needs.folder))
@@ -78,8 +78,8 @@ def find_source(tree: Tree, words: Sequence[str], more: Sequence[str] = ()) -> S
         raise ConfigError(brief, details=str(error)) from None
 
 
-def _is_file(tree: Tree, given: str) -> bool:
-    # Some packages have names such as ruamel.yaml.
+def is_file(tree: Tree, given: str) -> bool:
+    """Whether a value of --with names a file. Some packages have names such as ruamel.yaml."""
     is_conda = given.endswith(_CONDA) and bool(
         re.search("/|env|conda|pixi", given) or path_of(tree, given) in tree.files
     )
@@ -107,7 +107,7 @@ def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: 
         return _of_conda(tree, of_conda[0], more)
     if source := _of_script(tree, words, more):
         return source
-    for folder in (*upwards(tree.folder), *beside_scripts(tree, words)):
+    for folder in (*_members_with_scripts(tree, words), *upwards(tree.folder), *beside_scripts(tree, words)):
         source = _of_folder(tree, folder, more)
         # Who names one of pip's files chooses pip.
         file = None if files else conda_file_in(tree, folder)
@@ -116,6 +116,22 @@ def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: 
         if source:
             return source
     return Source(Needs(folder=tree.folder, packages=list(more)), is_declared=False)
+
+
+def _members_with_scripts(tree: Tree, words: Sequence[str]) -> list[PurePosixPath]:
+    """Returns the members of a uv workspace below the current folder that have one of the command's scripts."""
+    if words[:1] == ["uv"]:
+        return []  # It chooses the packages itself.
+    tops = [top for top in upwards(tree.folder) if "workspace" in tool(table_of(tree, top / "pyproject.toml"), "uv")]
+    if not tops or "project" not in table_of(tree, tops[0] / "pyproject.toml"):
+        return []  # A top that is no project stands for all its members.
+    workspace = tool(table_of(tree, tops[0] / "pyproject.toml"), "uv")["workspace"]
+
+    def is_listed(folder: PurePosixPath, key: str) -> bool:
+        return any(PurePosixPath("/", folder).match(f"/{tops[0] / pattern}") for pattern in workspace.get(key, ()))
+
+    folders = [folder for folder in beside_scripts(tree, words) if str(folder / "pyproject.toml") in tree.files]
+    return [folder for folder in folders if is_listed(folder, "members") and not is_listed(folder, "exclude")]
 
 
 def _goes_first(tree: Tree, file: PurePosixPath, other: Source, more: Sequence[str]) -> bool:

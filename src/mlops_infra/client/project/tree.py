@@ -24,6 +24,8 @@ from mlops_infra.pod.common.environment import CODE, SENT_FILES
 from mlops_infra.pod.contract.secret_files import SECRET_NAME, SECRET_TEXTS, has_secret_text
 
 LARGEST = 2 * 2**30
+OUTSIDE = "the link leads out of the tree"
+"""Why such a link is left out."""
 _GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", ".pixi/", "mlruns/")
 _PATTERNS_ID = str(zlib.crc32(b"|".join((*SECRET_TEXTS, SECRET_NAME.pattern.encode()))))
 """What is remembered about a file holds only for these patterns."""
@@ -45,11 +47,15 @@ class Tree:
 
     def origin(self) -> dict[str, str]:
         """Returns MLflow's tags for the commit; none outside a repository."""
-        if not (commit := git(self.root, "rev-parse", "--verify", "-q", "HEAD", may_fail=True).strip()):
+        head = git(self.root, "rev-parse", "HEAD", "--symbolic-full-name", "HEAD", "--", may_fail=True).split()
+        if not head or not re.fullmatch("[0-9a-f]+", head[0]):
             return {}
+        commit = head[0]
+        branch = "".join(name.removeprefix("refs/heads/") for name in head if name.startswith("refs/heads/"))
         url = git(self.root, "config", "remote.origin.url", may_fail=True).strip()
         is_dirty = bool(git(self.root, "status", "--porcelain"))
-        tags = {"commit": commit, "dirty": str(is_dirty).lower(), "repoURL": re.sub(r"//[^/]*@", "//", url)}
+        tags = {"commit": commit, "branch": branch, "dirty": str(is_dirty).lower()}
+        tags["repoURL"] = re.sub(r"//[^/]*@", "//", url)
         return {f"mlflow.source.git.{key}": value for key, value in tags.items() if value}
 
 
@@ -118,7 +124,7 @@ def _why_left_out(tree: Tree, listed: Mapping[str, os.stat_result], name: str) -
         return "this submodule is empty. To fetch it: git submodule update --init --recursive"
     if not size and (path := tree.root / name).is_symlink():
         if not (path.exists() and path.resolve().is_relative_to(tree.root)):
-            return "the link leads out of the tree"
+            return OUTSIDE
         if path.is_file() and path.resolve().relative_to(tree.root).as_posix() not in listed:
             return "the link leads to a file that is not sent"
         has_secret = _has_secret(tree.files[name])

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
 from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
-from mlops_infra.client.project.tree import Tree, git
+from mlops_infra.client.project.tree import OUTSIDE, Tree, git
 from mlops_infra.client.project.unsent_settings import find_env_files, notices_about_env_files
 from mlops_infra.common.text import some_of
 from mlops_infra.pod.snapshots.ignore import Ignored
@@ -37,6 +37,12 @@ def notices_about(
     for name in tree.files:
         if name.endswith(".gitignore") and b"\0" in tree.files[name]:
             yield f"git cannot read the lines of {name} that are in UTF-16, so their files are sent. Save it as UTF-8."
+    for link in _links_to_outside(tree, words):
+        explained.add(tree.root / link)
+        yield (
+            f"{link} is a link to something outside the project, which is not sent. Put that into S3 or a data folder, "
+            "mount it with --data SOURCE:/data, and let the program read /data."
+        )
     for name, why in tree.left_out.items():
         if tree.root / name in explained:
             continue
@@ -59,17 +65,32 @@ def _overlap(path: str, other: str) -> bool:
     return is_inside(path.rstrip("/"), other) or is_inside(other, path.rstrip("/"))
 
 
-def ignored_among(tree: Tree, words: Sequence[str], *, with_outputs: bool = False) -> list[str]:
-    """Returns what git ignores of the paths that a command, or a script of it, names and that exist here."""
+def _links_to_outside(tree: Tree, words: Sequence[str]) -> list[str]:
+    """Returns those that git tracks or that the command uses. No line in .mlopsignore can send them."""
+    paths = {step for path in _named_paths(tree, words) for step in (*parents_of(path), path)}
+    paths |= {name for name, why in tree.left_out.items() if why == OUTSIDE and is_inside(name, tree.folder)}
+    # Unlike Path, these take a name that is too long.
+    links = [path for path in sorted(paths) if os.path.islink(tree.root / path) and os.path.exists(tree.root / path)]  # noqa: PTH110, PTH114
+    links = [link for link in links if not (tree.root / link / "pyvenv.cfg").exists()]
+    return [link for link in links if not (tree.root / link).resolve().is_relative_to(tree.root)]
+
+
+def _named_paths(tree: Tree, words: Sequence[str]) -> set[str]:
+    """Returns the paths in the project that a command, or a script of it, may name."""
     named = {path_of(tree, path) for word in words for path in _PATH.findall(word)}
     for script in scripts_among(tree, words, ".py", ".sh"):
         for path in set(_PATH.findall(lenient_text_of(tree, script))):
             # A script may look beside itself.
             named |= {path_of(tree, path), posixpath.normpath(posixpath.join(posixpath.dirname(script), path))}
     outputs = path_of(tree, "outputs")
-    named = {path for path in named if not is_inside(path, outputs) and not path.startswith((".", "/"))}
+    return {path for path in named if not is_inside(path, outputs) and not path.startswith((".", "/"))}
+
+
+def ignored_among(tree: Tree, words: Sequence[str], *, with_outputs: bool = False) -> list[str]:
+    """Returns what git ignores of the paths that a command, or a script of it, names and that exist here."""
+    named = _named_paths(tree, words)
     if with_outputs:
-        named.add(outputs)
+        named.add(path_of(tree, "outputs"))
     sent = {*tree.files, *tree.left_out, *(parent for name in tree.files for parent in parents_of(name))}
     missing = [path for path in sorted(named - sent) if os.path.exists(tree.root / path)]  # noqa: PTH110 - too long
     return [path for path in missing if _is_ignored(tree, path)]

@@ -33,6 +33,13 @@ def running_pods(session: Session, run: Run) -> list[Json]:
     return [pod for pod in pods if pod["spec"].get("nodeName") and not has_ended(pod)]
 
 
+def note_seen_failure(session: Session, run: Run) -> None:
+    """Leaves it to the script of a schedule what a failure of its inner run means."""
+    has_failed = run.state == "failed" or (run.state == "stopped" and run.exit_code)
+    if has_failed and (outer := outer_run()) and outer.schedule and outer.id == run.parent:
+        session.api("PATCH", f"jobs/{run.job}", {"metadata": {"annotations": {IS_SEEN: "true"}}})
+
+
 def _is_refusal(error: Exception) -> bool:
     return isinstance(error, RequestError) and 0 < error.status < 500
 
@@ -94,7 +101,7 @@ class Follower:
                         if outcome := self._outcome():
                             self.show_stored()
                             self.run = outcome
-                            self._note_seen_failure()
+                            note_seen_failure(self.session, outcome)
                             return
                     elif job and time.monotonic() - explained > 5:
                         self._explain(job)
@@ -193,12 +200,6 @@ class Follower:
         for name in names.keys() - self._streams.keys():
             self._streams[name] = self.session.start(self._stream(name, names[name]))
         return job
-
-    def _note_seen_failure(self) -> None:
-        """Leaves it to the script of a schedule what a failure of its inner run means."""
-        has_failed = self.run.state == "failed" or (self.run.state == "stopped" and self.run.exit_code)
-        if has_failed and (outer := outer_run()) and outer.schedule and outer.id == self.run.parent:
-            self.session.api("PATCH", f"jobs/{self.run.job}", {"metadata": {"annotations": {IS_SEEN: "true"}}})
 
     def _explain(self, job: Json) -> None:
         (self.run,) = with_reasons(self.session, [job])

@@ -8,11 +8,12 @@ import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from mlops_infra.client.base.login import home, outer_run
 from mlops_infra.client.base.run_options import Options, check_type, check_words
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.base.team_values import LARGEST_VARIABLE
 from mlops_infra.client.project.as_of import COMMIT
 from mlops_infra.client.project.assignments import conceal_values, shown_command
 from mlops_infra.client.project.code import Code
@@ -22,14 +23,18 @@ from mlops_infra.client.project.files import scripts_among
 from mlops_infra.client.project.laptop_paths import notices_about_paths
 from mlops_infra.client.project.laptop_tools import notices_about_tools
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
+from mlops_infra.client.project.sources import is_file
 from mlops_infra.client.project.tree import Tree, read_tree
 from mlops_infra.client.project.typed_command import for_gpus, understood
+from mlops_infra.client.project.unreachable import unreachable
 from mlops_infra.client.project.unsent import notices_about
 from mlops_infra.client.project.unsent_settings import notices_about_readers
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.runs.credentials import with_stored_credentials
 from mlops_infra.client.runs.images import refuse_deleted_image
+from mlops_infra.client.runs.inputs import with_run_files
 from mlops_infra.client.runs.inside import calls_mlops
+from mlops_infra.client.runs.logged_model import LoggedModel, tags_for_inheriting
 from mlops_infra.client.runs.runs import (
     Run,
     run_of,
@@ -41,11 +46,10 @@ from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.jobs import PARENT
 from mlops_infra.pod.contract.names import PYTHON_LOCK
 from mlops_infra.pod.contract.recipe import Needs, Recipe
+from mlops_infra.pod.contract.stored_inputs import MODEL_FOLDER, MODEL_PREFIX, MODEL_VARIABLE
 from mlops_infra.pod.jobs.children import locks_of, without_origin
 from mlops_infra.pod.jobs.trials import read_trials
 
-_LARGEST_VARIABLE = 127 * 2**10
-"""Linux starts no program with one of 128 KiB."""
 _ALL_VARIABLES = 256 * 2**10
 
 
@@ -74,8 +78,8 @@ def _refuse_large_variables(env: Mapping[str, str]) -> None:
     sizes = {name: len(f"{name}={value}".encode(errors="replace")) for name, value in env.items()}
     remedy = "Put long values into a file of the project."
     for name, size in sizes.items():
-        if size > _LARGEST_VARIABLE:
-            brief = f"--env {name} has {size_text(size)}, and the limit for one is {size_text(_LARGEST_VARIABLE)}"
+        if size > LARGEST_VARIABLE:
+            brief = f"--env {name} has {size_text(size)}, and the limit for one is {size_text(LARGEST_VARIABLE)}"
             raise UsageError(brief, remedy=remedy)
     if (total := sum(sizes.values())) > _ALL_VARIABLES:
         brief = f"The values of --env have {size_text(total)}, and their limit is {size_text(_ALL_VARIABLES)}"
@@ -140,7 +144,11 @@ def submission_of_tree(
         around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
         if around.needs and as_of in ("", COMMIT):  # The project has come without its history.
             as_of = around.needs.as_of or as_of
-    if not recipe.image:
+    recipe = with_run_files(session, recipe, say)
+    recipe = replace(recipe, tags=recipe.tags | tags_for_inheriting(tree, packages))
+    if any(package.startswith("models:") for package in packages):
+        recipe = _with_model(session, recipe, tree, packages, as_of, say)
+    elif not recipe.image:
         packages = [*packages, *command.packages]
         index = _index_of(session, recipe, env_files)
         plan = plan_environment(tree, command.words, packages, python=recipe.python, index=index, say=say, as_of=as_of)
@@ -148,7 +156,7 @@ def submission_of_tree(
         if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
             name_missing_imports(tree, command.words, plan, say)
         recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
-    for notice in (*notices_about_paths(tree, recipe), *notices_about_tools(tree, recipe)):
+    for notice in (*notices_about_paths(tree, recipe), *notices_about_tools(tree, recipe), *unreachable(tree, recipe)):
         say(notice)
     if env_files.paths:
         for notice in notices_about_readers(tree, recipe.command):
@@ -185,6 +193,34 @@ def submission_of_tree(
         env_files.secrets,
         calls_mlops=calls_mlops(tree, command.words),
         command_with_values=command_with_values,
+    )
+
+
+def _with_model(  # noqa: PLR0917
+    session: Session, recipe: Recipe, tree: Tree, packages: Sequence[str], as_of: str, say: Callable[[str], None]
+) -> Recipe:
+    """Returns the recipe with the model among these values of --with, whose packages replace the project's."""
+    uri, *others = (package for package in packages if package.startswith("models:"))
+    more = [package for package in packages if package != uri]
+    if others:
+        raise UsageError(f"--with names both {uri} and {others[0]}", remedy="Score with each in a run of its own.")
+    if recipe.kind == "release":
+        raise UsageError(f"An endpoint takes no --with {uri}", remedy="Remove it from [tool.mlops].")
+    if as_of or any(is_file(tree, package) or package.startswith((".[", "pixi:")) for package in more):
+        remedy = "Leave out --as-of and the project's files. Add single packages with --with NAME."
+        raise UsageError(f"{uri} brings its own packages", remedy=remedy)
+    if any(PurePosixPath(folder).is_relative_to(MODEL_FOLDER) for folder in recipe.data):
+        raise UsageError(f"--data collides with {MODEL_FOLDER}, where the model is", remedy="Choose another folder.")
+    model = LoggedModel.named(session, uri)
+    say(f"it gets {model.uri} in ${MODEL_VARIABLE}, and that model's packages in place of the project's")
+    needs, python = model.environment_of_run(session.tracking, more, recipe.python, say)
+    return replace(
+        recipe,
+        needs=replace(needs, folder=tree.folder, paths=[tree.folder]),
+        python=python,
+        data=recipe.data | {MODEL_FOLDER: MODEL_PREFIX + model.path},
+        env={MODEL_VARIABLE: MODEL_FOLDER} | recipe.env,
+        tags=recipe.tags | {"mlops.model": model.uri},
     )
 
 

@@ -34,7 +34,7 @@ def without_default_limit(recipe: Recipe) -> Recipe:
 def wait_for_last_files(session: Session, run: Run, say: Callable[[str], None]) -> None:
     """Waits while a run's last files are uploaded. Raises InfraError if it still runs, or if they cannot be saved."""
     if run.state in ("waiting", "running"):
-        remedy = f"Wait for it with `mlops logs -f {run.id}`, or stop it with `mlops stop {run.id}`."
+        remedy = f"Wait for it with `mlops wait {run.id}`, or stop it with `mlops stop {run.id}`."
         raise InfraError(f"{run.id} has not ended, so its files still change", remedy=remedy)
     wait_until_saved(session, [run], say)
     notes = [note for note in notes_by_run(session).get(run.id, ()) if not (note.is_lost or note.is_aside)]

@@ -16,6 +16,7 @@ from mlops_infra.client.base.gpu_types import choose_gpus, gpu_types
 from mlops_infra.client.base.gpus import used_on_nodes
 from mlops_infra.client.base.room import Taken, platform_requests, refuse_without_room, with_companions
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
+from mlops_infra.client.base.team_values import read_values
 from mlops_infra.client.project.code import Code
 from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
 from mlops_infra.client.runs.images import digest_of
@@ -40,13 +41,16 @@ from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.folders import folder_names, is_folder
+from mlops_infra.pod.contract.folders import folder_names, is_in_s3
 from mlops_infra.pod.contract.formats import NewerFormatError
 from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
 from mlops_infra.pod.contract.names import RUN_ACCOUNT, job_name_of
 from mlops_infra.pod.contract.order import Gpus, Identity, Inside, Order, Rollout
 from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Recipe
+from mlops_infra.pod.contract.run_input import INPUT_TAG
 from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, add_ticket
+from mlops_infra.pod.contract.stored_inputs import run_files_in
+from mlops_infra.pod.contract.team_values import TEAM_SECRETS
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import record, recorded
 from mlops_infra.pod.jobs.gpu_memory import with_memory
@@ -107,6 +111,16 @@ class Submission:
         if recipe.gpus:
             self.say("this run holds its GPUs also while it waits for inner runs. If it needs none itself: --gpus 0")
         self.client = ClientArchive.of_this_release()
+
+    def choose_input(self, *, is_passed: bool) -> None:
+        """Notes whether `mlops` passes standard input. Raises UsageError if the run cannot do with that."""
+        recipe = self.recipe
+        if not is_passed and INPUT_TAG in recipe.tags:
+            raise UsageError("The earlier run got standard input, which is not stored", remedy="Add -i, and give it.")
+        if is_passed and (recipe.nodes > 1 or not recipe.has_program):
+            raise UsageError("-i is for one program on one node", remedy="In a distributed run, use `mlops ssh`.")
+        if is_passed:
+            self.recipe = replace(recipe, tags=recipe.tags | {INPUT_TAG: "true"})
 
     def put_below(self, outer: Inside, id_: str) -> None:
         """Makes this a run that another has started, and that ends with it."""
@@ -208,12 +222,34 @@ class Submission:
         """Returns the pod template of its Job."""
         return dict(self._job(Identity(self.id, ""), rollout)["spec"]["template"])
 
+    @cached_property
+    def _team_secrets(self) -> dict[str, str]:
+        return {name: stored.value for name, stored in read_values(self.session, TEAM_SECRETS).items()}
+
     def secret_values(self) -> dict[str, str]:
-        known = {**os.environ, **self.kept_secrets}
-        if missing := [name for name in self.recipe.secrets if name not in known]:
-            remedy = f"export {missing[0]}=…, or add --env-file with a file that has it."
-            raise UsageError(f"The secret {missing[0]} is not set in this shell", remedy=remedy)
-        return {name: known[name] for name in self.recipe.secrets}
+        """Returns those of --secret: from --env-file or an earlier version, else from the shell, else the team's."""
+        return {name: self._secret_value(name) for name in self.recipe.secrets}
+
+    def _secret_value(self, name: str) -> str:
+        if name in self.kept_secrets:
+            return self.kept_secrets[name]
+        # CI gives a secret that it lacks as an empty variable.
+        if not os.environ.get(name) and name in self._team_secrets:
+            return self._team_secrets[name]
+        if name not in os.environ:
+            remedy = f"`mlops secret set {name}` stores it for the team. Or export it, or add --env-file."
+            raise UsageError(f"The secret {name} is not set in this shell, nor for the team", remedy=remedy)
+        return os.environ[name]
+
+    def follow_team_secrets(self) -> list[str]:
+        """Returns the secrets that have the team's values, also from the shell, and names those that differ."""
+        names = []
+        for name, value in self.secret_values().items():
+            if self._team_secrets.get(name) == value:
+                names.append(name)
+            elif name in self._team_secrets:
+                self.say(f"its {name} is not the team's, and will not change with `mlops secret set`")
+        return names
 
     def secret_entries(self) -> dict[str, str]:
         """Returns what its Secret has for --secret and --env."""
@@ -231,6 +267,8 @@ class Submission:
         if earlier := self.recipe.resumes:
             # `--again` starts from the same files as the run that it repeats.
             check_not_removed(self.session, earlier.id, earlier.artifacts, lambda _: None)
+        for files in run_files_in(self.recipe.data.values()):
+            check_not_removed(self.session, files.id, files.artifacts, lambda _: None)
         first = with_values(self.recipe, self.recipe.sweep.values[0]) if self.recipe.sweep else self.recipe
         refuse_unusable_folders(self.session, self.recipe)
         self._check_data(first)
@@ -349,7 +387,7 @@ class Submission:
         if recipe.has_own_store:
             return
         to_be_copied = {recipe.weights.url} if recipe.weights else set()
-        for url in {address for address in recipe.data.values() if not is_folder(address)} - to_be_copied:
+        for url in {address for address in recipe.data.values() if is_in_s3(address)} - to_be_copied:
             if "AWS_ENDPOINT_URL" not in variables:
                 remedy = "Add --env AWS_ENDPOINT_URL=… --secret AWS_ACCESS_KEY_ID --secret AWS_SECRET_ACCESS_KEY"
                 raise UsageError(f"Your grant has no key for {url}", remedy=remedy)

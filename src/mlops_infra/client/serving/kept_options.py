@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
+from functools import cached_property
 from typing import Any
 
 from mlops_infra.client.base.run_options import ENDPOINT_DEFAULTS, EndpointOptions, Options
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.base.team_values import read_values
 from mlops_infra.client.project.defaults import merged_with
 from mlops_infra.client.project.env_files import is_credential
 from mlops_infra.client.runs.runs import find_run
@@ -21,6 +23,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.endpoints import SERVES
+from mlops_infra.pod.contract.team_values import OF_TEAM, TEAM_SECRETS
 from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.serving.switching import version_of
 
@@ -101,7 +104,15 @@ class Earlier:
         return shlex.split(serves)[1:] if is_language_model([serves]) else []
 
     def secrets(self) -> dict[str, str]:
-        return self._secret_entries() if self.values.get("secrets") else {}
+        return texts_of(self._secret) if self.values.get("secrets") else {}
+
+    def secrets_for_keeping(self, given: Container[str]) -> dict[str, str]:
+        """Returns its secrets that are not given again, with the present values of those that were the team's."""
+        secrets = self.secrets()
+        names = self._secret["metadata"].get("annotations", {}).get(OF_TEAM, "").split() if secrets else []
+        of_team = read_values(self._session, TEAM_SECRETS) if names else {}
+        secrets |= {name: of_team[name].value for name in names if name in of_team}
+        return {name: value for name, value in secrets.items() if name not in given}
 
     def credentials(self) -> dict[str, str]:
         """Returns the values of its --secret, and those of its --env that look like credentials."""
@@ -109,13 +120,14 @@ class Earlier:
         of_env = {name: value for name, value in self.values.get("env", {}).items() if is_credential(name, value)}
         return of_env | {name: stored.get(name, "") for name in self.values.get("secrets", ())}
 
-    def _secret_entries(self) -> dict[str, str]:
-        return texts_of(self._session.api("GET", f"secrets/version-{version_of(self._template)}") or {})
+    @cached_property
+    def _secret(self) -> Json:
+        return self._session.api("GET", f"secrets/version-{version_of(self._template)}") or {}
 
     def _restore_env(self, names: list[str]) -> None:
         if secrets := self.values.pop("secrets")[: -len(names)]:
             self.values["secrets"] = secrets
-        if text := self._secret_entries().get(_ENV_ENTRY):
+        if text := texts_of(self._secret).get(_ENV_ENTRY):
             self.values["env"] = json.loads(text)
         else:
             self._problem = LookupError("the Secret with its --env is missing")

@@ -95,6 +95,7 @@ def engine_for(  # noqa: PLR0917
     `words` go to the engine. `running` is the endpoint's Deployment, if it has one.
     """
     _check_words(words)
+    _check_foreign_code(files, words, recipe, say)
     if why := files.facts.why_unread:
         if running and _has_chosen_options(running["spec"]["template"]):
             cause = "Without that file the new version would lose the options for tools, embeddings and several chats."
@@ -158,6 +159,20 @@ def _check_words(words: Sequence[str]) -> None:
     for option in ("--host", "--port", "--api-key"):
         if has_option(words, option):
             raise UsageError(f"The gateway decides the engine's {option}", remedy="Leave it out.")
+
+
+def _check_foreign_code(files: ModelFiles, words: Sequence[str], recipe: Recipe, say: Callable[[str], None]) -> None:
+    """Raises InfraError if the engine is told to run code that a replica would lack. Some engines have their own."""
+    if not files.facts.foreign_code or recipe.env.get("HF_HUB_OFFLINE") == "0":
+        return
+    brief = f"{files.name} takes its code from {', '.join(files.facts.foreign_code)}, which a replica does not have"
+    remedy = (
+        "If you trust all later versions of that repository, add --env HF_HUB_OFFLINE=0 and -- --trust-remote-code."
+        " Or copy its files into the model's folder, remove its name from `auto_map`, and serve that from S3."
+    )
+    if has_option(words, "--trust-remote-code"):
+        raise InfraError(brief, remedy=remedy)
+    say(f"{brief}. It works only if the engine knows this architecture itself. {remedy}")
 
 
 def _allowed(recipe: Recipe, types: Sequence[GpuType]) -> list[GpuType]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -33,6 +34,8 @@ class Facts:
     """The most that one token of the context takes in memory."""
     pools_last_token: bool = False
     reads_media: bool = False
+    foreign_code: tuple[str, ...] = ()
+    """The other repositories from which its `auto_map` takes code."""
     why_unread: str = ""
     """Why this machine could not fetch the settings. The nodes may still reach them."""
 
@@ -80,7 +83,14 @@ def facts_of_config(folder: Folder) -> Facts:
             key_value_heads=_count(of_text.get("num_key_value_heads")),
             reads_media="preprocessor_config.json" in folder.sizes
             or bool({"vision_config", "audio_config"} & {*config}),
+            foreign_code=_foreign_code(config, folder.settings("tokenizer_config.json")),
         )
+
+
+def _foreign_code(*settings: Json) -> tuple[str, ...]:
+    """transformers writes such a class as REPOSITORY--MODULE.CLASS."""
+    classes = json.dumps([part.get("auto_map") for part in settings])
+    return tuple(sorted(set(re.findall(r'"([\w.-]+/[\w.-]+?)--', classes))))
 
 
 def _count(value: object) -> int:

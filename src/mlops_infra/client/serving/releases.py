@@ -52,6 +52,7 @@ from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS, STRICT_SINCE
 from mlops_infra.pod.contract.names import CHECKS, ENDPOINT_KEY
 from mlops_infra.pod.contract.order import USUAL_SHARE, Rollout
 from mlops_infra.pod.contract.programs_release import has_older_programs
+from mlops_infra.pod.contract.team_values import OF_TEAM
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import ROUTING
 
@@ -120,7 +121,7 @@ class NewVersion:
             refuse_old_gateway(session, name)
             earlier = Earlier(session, running)
             if endpoint.keep:
-                kept_secrets = {key: text for key, text in earlier.secrets().items() if key not in options.secrets}
+                kept_secrets = earlier.secrets_for_keeping(options.secrets)
                 endpoint, options = earlier.kept(endpoint, options, is_model=not is_own)
             if is_language_model(words) and len(words) == 1 and (for_engine := earlier.engine_words()):
                 say(f"the engine {'keeps' if endpoint.keep else 'no longer gets'} {shlex.join(for_engine)}")
@@ -221,7 +222,9 @@ class NewVersion:
         if running and not knows_replay(running["spec"]["template"]):
             for_replay[ENDPOINT_KEY] = keys.of(DEFAULT_CALLER)
         if values := submission.secret_entries() | entries_for_keeping(self.serving.options):
-            session.api("POST", "secrets", manifest("Secret", f"version-{submission.id}", labels, stringData=values))
+            secret = manifest("Secret", f"version-{submission.id}", labels, stringData=values)
+            secret["metadata"]["annotations"] = {OF_TEAM: " ".join(submission.follow_team_secrets())}
+            session.api("POST", "secrets", secret)
         return run_of(submission.start(rollout, labels=labels, more_secrets=for_replay))
 
     def curl_line(self) -> str:

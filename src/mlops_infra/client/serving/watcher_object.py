@@ -11,19 +11,27 @@ from mlops_infra.pod.jobs.objects import container, manifest, own_program, pod
 
 def watcher_of(endpoint: str, settings: Settings, *, has_records: bool) -> Json:
     """Its pod is the same for all versions, so a release does not restart it."""
-    labels = {WATCHES: endpoint}
     command = own_program("endpoint_watcher", endpoint)
     # The login of schedules writes to the bucket, and belongs to no person.
     watcher = container(
         "watcher", settings.image, command, settings.variables, SCHEDULE_LOGIN, NAMESPACE="metadata.namespace"
     )
-    watcher["resources"] = {"requests": {"cpu": "5m", "memory": "32Mi"}}
-    watcher["readinessProbe"] = {
+    deployment = watching_deployment(watcher_name(endpoint), endpoint, watcher, settings)
+    if has_records:
+        deployment["metadata"]["annotations"][HAS_RECORDS] = "true"
+    return deployment
+
+
+def watching_deployment(name: str, watched: str, program: Json, settings: Settings) -> Json:
+    """Returns the Deployment of one small pod with the rights of a release, which is ready while it has metrics."""
+    labels = {WATCHES: watched}
+    program["resources"] = {"requests": {"cpu": "5m", "memory": "32Mi"}}
+    program["readinessProbe"] = {
         "httpGet": {"path": "/metrics", "port": METRICS_PORT},
         "periodSeconds": 3,
         "timeoutSeconds": 5,
     }
-    template = pod(labels, [watcher], has_gpus=False)
+    template = pod(labels, [program], has_gpus=False)
     template["metadata"]["annotations"] = {"prometheus.io/scrape": "true", "prometheus.io/port": str(METRICS_PORT)}
     template["spec"] |= {"serviceAccountName": RELEASE_ACCOUNT, "terminationGracePeriodSeconds": 5}
     if settings.endpoint_priority:
@@ -36,6 +44,6 @@ def watcher_of(endpoint: str, settings: Settings, *, has_records: bool) -> Json:
         "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}},
         "revisionHistoryLimit": 0,
     }
-    deployment = manifest("Deployment", watcher_name(endpoint), labels, spec=spec)
-    deployment["metadata"]["annotations"] = {HAS_RECORDS: "true"} if has_records else {}
+    deployment = manifest("Deployment", name, labels, spec=spec)
+    deployment["metadata"]["annotations"] = {}
     return deployment

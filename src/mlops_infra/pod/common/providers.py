@@ -76,6 +76,22 @@ MODULES = {
     "zmq": "pyzmq",
 }
 """The modules whose packages have other names."""
+_NAMESAKES = """
+accelerate aiohttp albumentations altair anthropic bitsandbytes boto3 catboost click cython dask datasets deepspeed
+diffusers duckdb einops evaluate fastai fastapi fire flask flax fsspec gensim gradio gym gymnasium h5py httpx
+huggingface_hub imageio jax jinja2 joblib keras kornia langchain librosa lightgbm lightning loguru lxml matplotlib
+mlflow monai networkx nibabel nltk numba numpy omegaconf onnx onnxruntime openai openpyxl optax optuna pandas peft
+plotly polars prophet psutil pyarrow pycocotools pydantic pyspark pytest pytorch_lightning ray regex requests rich
+s3fs safetensors scipy seaborn sentence_transformers sentencepiece shap six soundfile spacy sqlalchemy
+stable_baselines3 statsmodels streamlit sympy tabulate tensorboard tensorflow tiktoken timm tokenizers toml torch
+torch_geometric torchaudio torchmetrics torchvision tqdm transformers trl typer ultralytics uvicorn vllm wandb xarray
+xgboost zarr
+"""
+"""The modules that are known to come from the package of their own name. Another name on PyPI may be a stranger's."""
+LOOK_IT_UP = (
+    "Look up the package that has it where the code works, and add --with PACKAGE. "
+    "A package with the module's name may be a stranger's."
+)
 FROM_GIT = {
     "apex": "apex @ git+https://github.com/NVIDIA/apex",
     "clip": "clip @ git+https://github.com/openai/CLIP",
@@ -218,6 +234,11 @@ IN_MESSAGES = {
 }
 """What is missing and its value of --with, by the pattern of a library's own words for it."""
 _OF_CUDA = {"libcudart": "cuda-cudart", "libnvrtc": "cuda-nvrtc", "libcublas": "libcublas", "libcublasLt": "libcublas"}
+
+
+def is_known(module: str) -> bool:
+    """Whether `package_of` is no guess, so that it may be advised."""
+    return module in MODULES or module in _NAMESAKES.split()
 
 
 def package_of(module: str) -> str:

@@ -9,7 +9,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from mlops_infra.pod.common.run_error import DISK_REMEDY, RunError
+from mlops_infra.pod.common.known_failures import OF_AN_INSTALLATION, known_failure
+from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.downloads import end_of
 
 NO_TORCH = "torch<0"
@@ -34,7 +35,8 @@ class UvError(RunError):
 
     @property
     def is_of_build(self) -> bool:
-        return bool(_FAILED_BUILD.search(self.said))
+        # uv has the same words for a failed clone.
+        return bool(_FAILED_BUILD.search(self.said)) and not known_failure(self.said, OF_AN_INSTALLATION)
 
     @property
     def lacks_torch(self) -> bool:
@@ -42,8 +44,8 @@ class UvError(RunError):
         return NO_TORCH in self.said or (self.is_of_build and bool(_WANTS_TORCH.search(self.said)))
 
     def _remedy(self) -> str:
-        if "No space left" in self.said:
-            return DISK_REMEDY
+        if known := known_failure(self.said, OF_AN_INSTALLATION):
+            return f"{known.problem} {known.remedy}"
         if self.lacks_torch:
             return "Its build needs torch among the project's packages: add --with torch."
         remedy = "Correct the requirements of the project or model, or use an image that has them: --image."

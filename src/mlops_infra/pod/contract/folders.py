@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from mlops_infra.pod.contract.stored_inputs import is_stored_input
+
 FOLDERS_MAP = "mlops-folders"
 """The ConfigMap of a namespace. It has the hosts of each folder that the team may read, as JSON under `json`."""
 CLAIM_PREFIX = "mlops-folder-"
@@ -28,7 +30,11 @@ ASK_FOR_DOCTOR = "Ask your administrator to run `mlops-infra doctor --only folde
 
 def is_folder(address: str) -> bool:
     """Whether an address of `--data` is NAME or NAME/PART."""
-    return bool(address) and not address.startswith("s3://")
+    return bool(address) and not is_in_s3(address) and not is_stored_input(address)
+
+
+def is_in_s3(address: str) -> bool:
+    return address.startswith("s3://")
 
 
 def folder_names(data: dict[str, str]) -> list[str]:

@@ -15,6 +15,7 @@ from mlops_infra.pod.contract.jobs import ID, SCHEDULE, exit_code_of, has_ended
 from mlops_infra.pod.contract.model_sources import names_in, runs_with_results_in
 from mlops_infra.pod.contract.names import NOTES_MAP, ORDER
 from mlops_infra.pod.contract.notes import read_notes
+from mlops_infra.pod.contract.stored_inputs import is_stored_input
 
 RECIPE = "mlops.json"
 ALL_ENVIRONMENTS = "all-environments"
@@ -171,14 +172,15 @@ def _need_of_pod(kind: str, namespace: str, name: str, pod: Json) -> Need:
     # Not as an Order: that of any release counts.
     order = json.loads(pod["metadata"].get("annotations", {}).get(ORDER, "{}"))
     folders = [part["artifacts"] for part in (order, order.get("resumes")) if part]
-    runs = map(run_in, (*folders[:1], order.get("model") or ""))
+    inputs = list(filter(is_stored_input, (order.get("data") or {}).values()))
+    runs = map(run_in, (*folders[:1], order.get("model") or "", *inputs))
     files = [f"{folder}/{RECIPE}" for folder in folders[:1]]
     files += (order.get("code", ""), (order.get("client") or {}).get("path", ""))
     resumed = tuple(map(run_in, folders[1:]))
     need = Need(
         kind, namespace, name, tuple(filter(None, runs)), tuple(filter(None, files)), _archives_in(order), resumed
     )
-    return _with_named(need, [order.get(key) for key in ("command", "env", "sweep", "model")])
+    return _with_named(need, [inputs, *(order.get(key) for key in ("command", "env", "sweep", "model"))])
 
 
 def _program_of(pod: Json) -> list[Json]:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from mlops_infra.pod.common import providers
 from mlops_infra.pod.common.build_tools import way_to_nvcc
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, OFFERED_AS_OF, UNKNOWN_DAY
-from mlops_infra.pod.common.run_error import DISK_REMEDY
+from mlops_infra.pod.common.known_failures import ANYWHERE, IN_THE_LAST_ERROR, known_failure
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, Gpu, gpus_in, torch_for, torch_remedy
 
@@ -21,6 +21,7 @@ _MANAGERS = ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv")
 _NOT_PACKAGES = ("sudo", "apt", "apt-get", "yum", "brew", "module", "srun", "sbatch", "docker")
 _NAMESPACES = ("google", "azure")
 """Many packages have their modules below these."""
+_COLAB = "google.colab"
 _TRACEBACK = "Traceback (most recent call last)"
 _OF_A_CHILD = re.compile(r"ChildFailedError|CalledProcessError|ProcessExitedException")
 _NOT_FOUND = r": ([\w.+-]+): (?:command )?not found"
@@ -69,16 +70,16 @@ def explain_failure(output: str, code: int, recipe: Recipe, report: str) -> Advi
     """Returns the advice for a program that has ended with this code. `report` is what nvidia-smi has said."""
     if code == 127 and (names := re.findall(_NOT_FOUND, output)):
         return _for_program(names[-1], recipe)
-    if DISK_IS_FULL.decode() in output:
-        return Advice("The disk, or /dev/shm, is full.", DISK_REMEDY)
-    if "CUDA out of memory" in output:
-        return Advice("The GPU ran out of memory.", "Use smaller batches, or a smaller model.")
+    if known := known_failure(output, ANYWHERE):
+        return Advice(known.problem, known.remedy)
     error = _last_error(output)
     return _for_mlflow(error, recipe) or explain_packages(error, recipe, report) or Advice()
 
 
 def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | None:
-    """Returns the advice for an error that other packages would mend."""
+    """Returns the advice for an error that other packages or a login would mend."""
+    if known := known_failure(error, IN_THE_LAST_ERROR):
+        return Advice(known.problem, known.remedy)
     if recipe.kind == "release":
         if _NO_KERNEL in error:
             return _for_gpu_of_replica(error, recipe)
@@ -92,9 +93,6 @@ def _for_missing(error: str, recipe: Recipe) -> Advice | None:
     """Returns the advice for a program, library or module that is missing, or has another version."""
     if re.search(r"(Error|Exception): (CUDA_HOME (env|does not)|.*No such file or directory: \S*/nvcc)", error):
         return _for_program("nvcc", recipe)
-    if "cannot enable executable stack" in error:
-        problem = "An old package needs an executable stack, which the image's glibc gives only on request."
-        return Advice(problem, "Add --env GLIBC_TUNABLES=glibc.rtld.execstack=2 to allow it.")
     if libraries := re.findall(_NO_LIBRARY, error):
         name, suffix = libraries[-1]
         return _for_library(name, suffix, recipe)
@@ -158,7 +156,9 @@ def _for_program(name: str, recipe: Recipe) -> Advice:
     elif re.fullmatch(r"python3\.\d+", name):
         remedy = f"Add --python {name.removeprefix('python')}."
     else:
-        remedy = f"If its name is right, add the package that has it, such as --with conda:{name} or --with {name}."
+        remedy = (
+            "If its name is right, look up the package that has it, and add --with conda:PACKAGE or --with PACKAGE."
+        )
     return Advice(f"The program {name} is not installed.", remedy)
 
 
@@ -213,7 +213,7 @@ def _full_name(module: str, error: str) -> str:
         return module
     statements = re.findall(rf"(?:from|import) ({module}\b[\w.]*(?: import \w+)?)", error)
     name = statements[-1].replace(" import ", ".") if statements else module
-    known = (other for other in (*providers.MODULES, "google.colab") if "." in other)
+    known = (other for other in (*providers.MODULES, _COLAB) if "." in other)
     return next((other for other in known if f"{name}.".startswith(f"{other}.")), name)
 
 
@@ -222,7 +222,7 @@ def _for_module(module: str, recipe: Recipe) -> Advice:
     package = providers.FROM_GIT.get(module) or providers.package_of(module)
     if module == "pkg_resources":
         return Advice("A package needs an earlier setuptools.", _adding("setuptools<70", recipe))
-    if module == "google.colab":
+    if module == _COLAB:
         remedy = "It works only in Colab, so leave it out. Data comes with --data, and secrets with --secret."
     elif top in ("win32api", "win32com", "win32con", "win32gui", "pythoncom"):
         remedy = "It exists only on Windows, and a run is on Linux. Leave it out."
@@ -232,19 +232,20 @@ def _for_module(module: str, recipe: Recipe) -> Advice:
         remedy = "Later versions of Python have dropped it. Add --python 3.11."
     elif top in sys.stdlib_module_names or top == "tomllib":
         remedy = "This version of Python lacks it on Linux. If another has it, choose that with --python."
-    elif module in providers.MODULES or module in providers.FROM_GIT:
+    elif module in providers.FROM_GIT or (providers.is_known(module) and not _folder_with(top)):
         remedy = _adding(package, recipe)
     elif top in _NAMESPACES:
         remedy = f"Each part of {top} has a package of its own. Look up its name, and add --with {top}-NAME."
     elif module != top and _folder_with(top):
         remedy = f"The project's {top} lacks it. Check whether it has to be built, or whether git ignores its file."
     elif module != top:
-        remedy = f"This version of {top} lacks it. Choose another: --with '{providers.package_of(top)}==VERSION'."
+        name = providers.package_of(top) if providers.is_known(top) else "PACKAGE"
+        remedy = f"This version of {top} lacks it. Choose another: --with '{name}==VERSION'."
     elif folder := _folder_with(top):
         path = shlex.quote(f"PYTHONPATH={folder}")
-        remedy = f"If it is the project's own, add --env {path}. If it is a package, add --with {package}."
+        remedy = f"The project has one of this name. To import that, add --env {path}."
     else:
-        remedy = f"If its package has the same name, add --with {package}."
+        remedy = providers.LOOK_IT_UP
     return Advice(f"The module {module} is missing.", remedy)
 
 

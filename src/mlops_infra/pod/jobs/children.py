@@ -33,6 +33,7 @@ from mlops_infra.pod.contract.order import Gpus, Identity, Order
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.contract.settings import Settings
+from mlops_infra.pod.contract.stored_inputs import title_of_source
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.gpu_memory import with_memory
 from mlops_infra.pod.jobs.images import NodeLookup
@@ -56,7 +57,7 @@ def without_origin(tags: Mapping[str, str]) -> dict[str, str]:
 def record(tracking: Tracking, recipe: Recipe, identity: Identity, title: str = "") -> Identity:
     """Creates a run in the experiment of `identity`, and returns that with its place."""
     sizes = {name: getattr(recipe, name) for name in _SHOWN}
-    sizes["data"] = " ".join(f"{url}:{folder}" for folder, url in recipe.data.items())
+    sizes["data"] = " ".join(f"{title_of_source(url)}:{folder}" for folder, url in recipe.data.items())
     tags = {"mlops.id": identity.id, "mlflow.user": identity.person, **recipe.tags}
     tags |= {f"mlops.{name}": str(value) for name, value in sizes.items() if value}
     tags[PROOF_TAG] = os.urandom(16).hex()

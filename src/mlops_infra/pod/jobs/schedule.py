@@ -11,6 +11,7 @@ from mlops_infra.pod.contract.jobs import SCHEDULE, STARTS, exit_code_of
 from mlops_infra.pod.contract.names import LAUNCH_ACCOUNT, ORDER, SCHEDULE_LOGIN
 from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.contract.settings import Settings
+from mlops_infra.pod.contract.team_values import names_of_team
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import create, derived_id, hand_over, site_settings
 from mlops_infra.pod.jobs.variables import secret_entries
@@ -86,7 +87,8 @@ def cron_job(order: Order, settings: Settings) -> Json:
 def set_up_schedule(order: Order, api: Api) -> None:
     """Creates the schedule, or changes the one with its name, which stays paused if it is. This can be repeated."""
     wanted, own = cron_job(order, site_settings()), api("GET", f"secrets/{order.job_name}")
-    values = {name: own["data"][name] for name in (*order.recipe.secrets, *secret_entries(order.recipe.env))}
+    names = {*order.recipe.secrets, *secret_entries(order.recipe.env)} - {*names_of_team(order.recipe.tags)}
+    values = {name: own["data"][name] for name in names}
     create(api, objects.manifest("Secret", secret_name(order), {SCHEDULE: order.recipe.name}, data=values))
     present = create(api, wanted)
     hand_over(api, secret_name(order), present)

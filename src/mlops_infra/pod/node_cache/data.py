@@ -22,7 +22,7 @@ from mlops_infra.pod.common.job import StoppedError
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.folders import is_folder
+from mlops_infra.pod.contract.folders import is_in_s3
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.cache_contents import Contents
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within
@@ -50,7 +50,7 @@ class DataSets:
     def provide_all(self, urls: Iterable[str], view: Path) -> None:
         """Fills a numbered folder in a pod's view for each address in S3, with the login of this process."""
         for number, url in enumerate(urls):
-            if is_folder(url):
+            if not is_in_s3(url):
                 continue
             # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
             for path in (view / str(number)).glob("*"):
@@ -109,11 +109,8 @@ class DataSets:
                 Path(file).unlink()
         if not missing:
             return True
-        if (whole := sum(entry.size for entry in wanted.values())) > self.limit:
-            brief = f"{source.url} has {size_text(whole)}, and a node caches at most {size_text(self.limit)}."
-            raise RunError(brief, f"{_REMEDY}a larger `workbench.cache_size`.")
         size = sum(entry.size for entry in missing.values())
-        self._make_room(source, size)
+        self.make_room(source.url, size, sum(entry.size for entry in wanted.values()))
         self.say(f"fetching {len(missing)} of the {len(wanted)} files of {source.url} ({size_text(size)})")
 
         def fetch(version: str) -> bool:
@@ -138,10 +135,15 @@ class DataSets:
                     said = time.monotonic()
         return fetched == len(missing)
 
-    def _make_room(self, source: Source, size: int) -> None:
+    def make_room(self, title: str, size: int, whole: int) -> None:
+        """Prunes the cache for `size` more bytes of a data set that has `whole`. Raises RunError."""
+
         def room() -> int:
             return Disk.of(self.root).room
 
+        if whole > self.limit:
+            brief = f"{title} has {size_text(whole)}, and a node caches at most {size_text(self.limit)}."
+            raise RunError(brief, f"{_REMEDY}a larger `workbench.cache_size`.")
         # Measuring the cache takes time, so with enough room that is left to the node keeper.
         if size > room():
             contents = Contents.measured(self.root)
@@ -149,7 +151,7 @@ class DataSets:
                 keep_within(rest, contents)
         if size > max(room(), 0):
             left = size_text(max(room(), 0))
-            brief = f"{source.url} needs {size_text(size)} more, and this node has room for {left}."
+            brief = f"{title} needs {size_text(size)} more, and this node has room for {left}."
             raise RunError(brief, f"{_REMEDY}disk space.")
 
 

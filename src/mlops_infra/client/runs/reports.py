@@ -1,0 +1,122 @@
+"""What scripts ask about runs: how they stand, with their parameters and metrics, and the ends of their logs."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.base.terminal_text import plain_lines
+from mlops_infra.client.runs.follow import note_seen_failure
+from mlops_infra.client.runs.runs import Run, all_runs, find_run, own_jobs, run_in_mlflow, search_runs
+from mlops_infra.client.runs.save_status import final_state
+from mlops_infra.common.json_types import Json
+from mlops_infra.errors import UnreachableError
+from mlops_infra.pod.common.metric_names import programs_metrics
+from mlops_infra.pod.common.tracking import Tracking, experiment_ids, metric_value, tags_of
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.jobs import ID, PARENT_TAG
+from mlops_infra.pod.jobs.trials import runs_tagged
+
+LOG_LINES = 20
+LONGEST_LINE = 300
+_LOG_BYTES = 2**17
+_MOST_MLFLOW_RUNS = 20
+_EACH = "mlops.each."
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """A run with its parameters and the last value of each metric, also of MLflow runs that its program has started."""
+
+    run: Run
+    parameters: dict[str, str]
+    metrics: dict[str, float]
+
+
+def json_number(value: float) -> float | str:
+    """JSON has neither NaN nor infinity, so these become text."""
+    return value if math.isfinite(value) else str(value)
+
+
+def for_json(metrics: Mapping[str, float]) -> dict[str, float | str]:
+    return {name: json_number(value) for name, value in metrics.items()}
+
+
+def mlflow_runs_of(tracking: Tracking, experiments: Sequence[str], run: Run) -> list[Json]:
+    """Returns a run's own record, and those that its program has started. The newest is first."""
+    everywhere = sorted({*experiments, run.experiment_id})
+    found = search_runs(tracking, everywhere, f"tags.`mlops.id` = '{run.id}'", _MOST_MLFLOW_RUNS)
+    if run.run not in (recorded["info"]["run_id"] for recorded in found):
+        found.append(tracking.get("runs/get", run_id=run.run)["run"])
+    return found
+
+
+def reports_of(session: Session, runs: Sequence[Run]) -> list[Report]:
+    experiments = experiment_ids(session.tracking)
+
+    def report_of(run: Run) -> Report:
+        parameters: dict[str, str] = {}
+        metrics: dict[str, float] = {}
+        for recorded in reversed(mlflow_runs_of(session.tracking, experiments, run)):
+            tags = tags_of(recorded)
+            parameters |= {tag.removeprefix(_EACH): tags[tag] for tag in tags if tag.startswith(_EACH)}
+            parameters |= {logged["key"]: logged["value"] for logged in recorded["data"].get("params", ())}
+            metrics |= programs_metrics({one["key"]: metric_value(one) for one in recorded["data"].get("metrics", ())})
+        if run.has_ended:
+            run = final_state(session, run)[0]
+        return Report(run, dict(sorted(parameters.items())), dict(sorted(metrics.items())))
+
+    with ThreadPoolExecutor(4) as pool:
+        return list(pool.map(report_of, runs))
+
+
+def runs_of_sweep(session: Session, sweep: Run) -> list[Run]:
+    """Returns those that have started, as MLflow has recorded them."""
+    recorded = runs_tagged(session.tracking, PARENT_TAG, sweep.id)
+    return [run_in_mlflow(run) for run in recorded if "mlops.kind" in tags_of(run)]
+
+
+def as_they_are(session: Session, runs: Sequence[Run]) -> list[Run]:
+    """Returns these runs as `mlops ps` shows them now."""
+    jobs = own_jobs(session, f"{ID} in ({','.join(run.id for run in runs)})")
+    present = {run.id: run for run in all_runs(session, jobs)}
+    return [present.get(run.id) or (run if run.has_ended else find_run(session, run.id)) for run in runs]
+
+
+def is_settled(run: Run) -> bool:
+    """Whether a run has ended, or will not go on without a person."""
+    return run.has_ended or run.is_held or run.cannot_get_its_image or (run.state == "saving" and bool(run.remedy))
+
+
+def wait_for_all(session: Session, runs: Sequence[Run], timeout: float | None) -> list[Run]:
+    """Returns the runs when all are settled, or as they are after `timeout` seconds. It outlasts a lost connection."""
+    began = time.monotonic()
+    runs = list(runs)
+    while True:
+        is_last = timeout is not None and time.monotonic() - began >= timeout
+        try:
+            runs = as_they_are(session, runs)
+            if is_last or all(map(is_settled, runs)):
+                for run in runs:
+                    note_seen_failure(session, run)
+                return runs
+        except (UnreachableError, RequestError) as error:
+            if is_last or (isinstance(error, RequestError) and error.is_refusal):
+                raise
+        time.sleep(min(0.5 + (time.monotonic() - began) / 60, 3))
+
+
+def end_of_log(tracking: Tracking, run: Run) -> list[str]:
+    """Returns the last stored lines as a terminal would show them: of the last pod, or of rank 0 among several."""
+    names = tracking.entries(f"{run.artifacts}/logs")
+    if not names:
+        return []
+    newest = max(names, key=lambda name: (name.split("-")[-2:-1] == ["0"], name))
+    folder = f"{run.artifacts}/logs/{newest}"
+    content = b"".join(tracking.download(f"{folder}/{part}") for part in sorted(tracking.entries(folder))[-2:])
+    lines = plain_lines(content[-_LOG_BYTES:])[-LOG_LINES:]
+    return [line if len(line) <= LONGEST_LINE else f"{line[: LONGEST_LINE - 1]}…" for line in lines]

@@ -1,0 +1,1 @@
+"""What the members of a team set up together: its secrets and its webhooks."""

@@ -1,0 +1,120 @@
+"""The failures that a text gives away, each with its cause and with what helps. A new one is a new row."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from mlops_infra.pod.common.run_error import DISK_REMEDY
+
+
+class Failure(NamedTuple):
+    """`pattern` is searched in the text."""
+
+    pattern: str
+    problem: str
+    remedy: str
+
+
+def _login(pattern: str, service: str, *variables: str, otherwise: str = "") -> Failure:
+    options = " ".join(f"--secret {name}" for name in variables)
+    return Failure(
+        pattern,
+        f"It has no login for {service}: the one on your machine is not sent.",
+        f"Export {' and '.join(variables)}, or use `mlops secret set`, and add {options}. {otherwise}".strip(),
+    )
+
+
+BY_HTTPS = (
+    "Write its address as git+https://oauth2:${GIT_TOKEN}@HOST/PATH with a token that may read it, "
+    "and add --secret GIT_TOKEN."
+)
+_PRIVATE_GIT = Failure(
+    r"Host key verification failed|Permission denied \(publickey|could not read (Username|Password) for|"
+    r"Authentication failed for '|cannot run ssh: |ssh: Could not resolve hostname",
+    "A git repository needs a login, and a run has neither your SSH keys nor your git credentials.",
+    BY_HTTPS,
+)
+_FULL_DISK = Failure("No space left on device", "The disk, or /dev/shm, is full.", DISK_REMEDY)
+
+ANYWHERE = (
+    _FULL_DISK,
+    Failure("CUDA out of memory", "The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
+)
+"""These count anywhere in the end of a program's output."""
+
+IN_THE_LAST_ERROR = (
+    Failure(
+        r"EOFError: EOF when reading a line|\bBdbQuit\b|in _raw_input\n(.*\n){1,3}EOFError|click\.exceptions\.Abort",
+        "It has asked for input, and a run has no standard input.",
+        "Add -i, which passes your terminal or your input.",
+    ),
+    _login(
+        r"No API key configured\. Use .?wandb login|api_key not configured \(no-tty\)",
+        "Weights & Biases",
+        "WANDB_API_KEY",
+        otherwise="To do without, add --env WANDB_MODE=offline.",
+    ),
+    _login(
+        r"GatedRepoError|You are trying to access a gated repo|LocalTokenNotFoundError|is a gated dataset"
+        r"|401 Client Error.*\n(.*\n){0,3}.*Repository Not Found|If this is a private repository, make sure to pass a",
+        "Hugging Face",
+        "HF_TOKEN",
+        otherwise="Its owner also needs access to that repository.",
+    ),
+    _login(r"Could not find kaggle\.json", "Kaggle", "KAGGLE_USERNAME", "KAGGLE_KEY"),
+    _login(r"Comet\.ml requires an API key", "Comet", "COMET_API_KEY"),
+    _login(r"NeptuneMissingApiToken|NeptuneApiTokenNotProvided", "Neptune", "NEPTUNE_API_TOKEN"),
+    _login(r"ClearML is not configured on this machine", "ClearML", "CLEARML_API_ACCESS_KEY", "CLEARML_API_SECRET_KEY"),
+    _login(r"OpenAIError: .*OPENAI_API_KEY", "OpenAI", "OPENAI_API_KEY"),
+    _login(r"Could not resolve authentication method\. Expected .*api_key", "Anthropic", "ANTHROPIC_API_KEY"),
+    _login(
+        r"NoCredentialsError|ProfileNotFound|InvalidAccessKeyId",
+        "AWS",
+        "AWS_ACCESS_KEY_ID",
+        "AWS_SECRET_ACCESS_KEY",
+        otherwise="For another S3 than the platform's, also add --env AWS_ENDPOINT_URL=URL.",
+    ),
+    _login(
+        r"DefaultAzureCredential failed to retrieve",
+        "Azure",
+        "AZURE_TENANT_ID",
+        "AZURE_CLIENT_ID",
+        "AZURE_CLIENT_SECRET",
+    ),
+    Failure(
+        r"DefaultCredentialsError",
+        "It has no login for Google Cloud: the one on your machine is not sent.",
+        "Store a service account's key with `mlops secret set GCP_KEY <key.json`, add --secret GCP_KEY, "
+        "and read it with `from_service_account_info`.",
+    ),
+    Failure(
+        r"(?i)InvalidGitRepositoryError|CalledProcessError: Command .*\bgit\b(?!.*\b(clone|fetch|pull)\b).* 12[89]\b"
+        r"|not a git repository.*\s*\Z",
+        "It has asked git about the project, and a run has no repository.",
+        "`git rev-parse HEAD` works there, and MLflow has the commit. Leave other questions to git out.",
+    ),
+    _PRIVATE_GIT,
+    Failure(
+        "cannot enable executable stack",
+        "An old package needs an executable stack, which the image's glibc gives only on request.",
+        "Add --env GLIBC_TUNABLES=glibc.rtld.execstack=2 to allow it.",
+    ),
+)
+"""These count only in the last exception with its causes, because libraries also print those that they have handled."""
+
+OF_AN_INSTALLATION = (
+    _FULL_DISK._replace(pattern="No space left"),
+    _PRIVATE_GIT,
+    Failure(
+        r"401 Unauthorized|lack of valid authentication credentials",
+        "A package index needs a login, and a run has neither your .netrc nor your keyring.",
+        "Write its address as https://USER:${INDEX_TOKEN}@HOST/PATH, and add --secret INDEX_TOKEN.",
+    ),
+)
+"""These are in what uv says."""
+
+
+def known_failure(text: str, failures: Iterable[Failure]) -> Failure | None:
+    return next((failure for failure in failures if re.search(failure.pattern, text)), None)

@@ -1,0 +1,1 @@
+"""The standard input and the terminal of `mlops run -i`."""
