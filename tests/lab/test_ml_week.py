@@ -36,13 +36,13 @@ TRAIN = """
     import argparse, os
     import mlflow
     from sklearn.datasets import load_wine
-    from sklearn.tree import DecisionTreeClassifier
+    from sklearn.linear_model import RidgeClassifier
 
     parser = argparse.ArgumentParser()
     parser.add_argument("--depth", type=int, default=3)
     depth = parser.parse_args().depth
     rows, labels = load_wine(return_X_y=True)
-    model = DecisionTreeClassifier(max_depth=depth).fit(rows, labels)
+    model = RidgeClassifier(alpha=depth).fit(rows, labels)
     mlflow.log_metric("accuracy", model.score(rows, labels))
     mlflow.sklearn.log_model(model, name="model", registered_model_name="wine", input_example=rows[:2])
     open("outputs/token-length", "w").write(str(len(os.environ.get("DB_TOKEN", ""))))

@@ -97,6 +97,11 @@ IN_THE_LAST_ERROR = (
     ),
     _PRIVATE_GIT,
     Failure(
+        "The saved sklearn model references untrusted types",
+        "MLflow does not save this kind of model unless its types are declared as trusted.",
+        "Give `log_model` the types that the log names, as in skops_trusted_types=['sklearn.tree._tree.Tree'].",
+    ),
+    Failure(
         "cannot enable executable stack",
         "An old package needs an executable stack, which the image's glibc gives only on request.",
         "Add --env GLIBC_TUNABLES=glibc.rtld.execstack=2 to allow it.",
