@@ -103,7 +103,7 @@ def test_a_webhook_hears_of_a_lost_run_a_rejection_and_an_outage(ada, told):
     ada("serve", *ONE_REPLICA, *server)
     ada("serve", *ONE_REPLICA, *server, "--no-such-option", rc=1)
     wait_for(lambda: "of the endpoint shop was rejected" in told(), 30, 1)
-    ada("run", "--every=@yearly", "--name=nightly", "--deadline=1m", "--cpus=0.05", "sleep", "900")
+    ada("run", "--every=0 3 1 1 *", "--name=nightly", "--deadline=1m", "--cpus=0.05", "sleep", "900")
     ada.until_state(ada.json("schedule", "nightly", "--now", "--detach")["id"], "running")
     # As after the loss of the only node with room: no pod reports its end, and none can follow.
     ada.lab.kubectl("cordon master-1")
@@ -126,7 +126,7 @@ def test_piped_input_arrives_whole(ada):
 
 
 def test_pdb_works_in_a_terminal(ada):
-    ada.write("bug.py", "import time\nanswer = 6\nbreakpoint()\nprint('sleeping')\ntime.sleep(900)\n")
+    ada.write("bug.py", "import time\nanswer = 6\nbreakpoint()\nprint('sleeping')\nwhile True: time.sleep(0.1)\n")
     ours, theirs = pty.openpty()
 
     def type_after(text, keys):

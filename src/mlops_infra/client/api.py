@@ -16,7 +16,6 @@ from mlops_infra.client.base.login import current, outer_run
 from mlops_infra.client.base.run_options import EndpointOptions, Options, check_type, check_words
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import RunSize, Storage, storage_of
-from mlops_infra.client.base.team_values import read_values
 from mlops_infra.client.project.defaults import completed
 from mlops_infra.client.project.env_files import EnvFiles, read_env_files
 from mlops_infra.client.runs import runs, schedules
@@ -45,7 +44,7 @@ from mlops_infra.client.team.secrets import Secret
 from mlops_infra.client.team.webhooks import Webhook
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
-from mlops_infra.pod.contract.team_values import OF_TEAM_TAG, WEBHOOKS
+from mlops_infra.pod.contract.team_values import OF_TEAM_TAG
 from mlops_infra.pod.jobs.trials import Trial
 
 if TYPE_CHECKING:
@@ -510,8 +509,8 @@ class Client:
             self._say(f"this replaces your schedule {earlier.name}: {earlier.command} at {earlier.every}")
         if names := submission.follow_team_secrets():
             submission.recipe = replace(submission.recipe, tags=submission.recipe.tags | {OF_TEAM_TAG: " ".join(names)})
-        if not read_values(self.session, WEBHOOKS):
-            self._say("the team has no webhook, so no member is notified if it fails. Add one: mlops webhook set NAME")
+        if all(webhook.problem for webhook in self.webhooks()):
+            self._say("the team has no working webhook, so no member is notified if it fails: mlops webhook set NAME")
         return _below_outer_run(submission, list(command), options, timetable)
 
     def prepare_removal(self, run: Run | str, paths: Sequence[str]) -> Removal:

@@ -216,6 +216,11 @@ def _leftover_lines(left: Leftovers, style: Style) -> list[str]:
         lines.append(
             f"  their Jobs continue. To stop them: kubectl -n {left.namespace} delete job {' '.join(left.jobs)}"
         )
+    if left.secrets:
+        lines.append(f"  the team's secrets {', '.join(left.secrets)}. A member replaces one: mlops secret set NAME")
+    if left.webhooks:
+        names = ", ".join(left.webhooks)
+        lines.append(f"  the webhooks {names}, which may lead to them. A member sees their hosts with: mlops webhook")
     if left.endpoints:
         lines.append(f"  the keys of the endpoints {', '.join(left.endpoints)}")
     if left.accounts:

@@ -119,6 +119,12 @@ def test_a_release_inherits_only_what_needs_no_project(platform, client, wine):
     assert needs.packages[-1] == "setuptools<70" and "ffmpeg" in needs.conda
 
 
+def test_nothing_is_inherited_from_an_index_that_the_model_lacks(platform, client, write):
+    write({"requirements.txt": "--index-url https://pypi.corp.test/simple\n"})
+    client.run(["true"], Options(python="3.12", packages=["features"]))
+    assert WITH_TAG not in [tag["key"] for tag in platform.mlflow.runs[0]["data"]["tags"]]
+
+
 def with_input(platform, client, monkeypatch, command, *messages):
     """Runs a command whose `mlops` sends these messages, and then leaves. Returns the ended run and its log."""
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -198,6 +204,15 @@ def test_ps_compares_runs(platform, client, capsys):
     assert rows == [["parameter", "lr", "*", "0", "1"], ["parameter", "seed", "1", "1"], ["metric", "loss", "0", "0.5"]]
 
 
+def test_a_report_has_no_values_of_nested_runs(platform, client):
+    run = finished(platform, client, "true")
+    platform.mlflow.runs[0]["data"]["metrics"] = [{"key": "accuracy", "value": 0.95}]
+    tags = [{"key": "mlops.id", "value": run.id}, {"key": "mlflow.parentRunId", "value": run.run}]
+    fold = platform.mlflow.post("runs/create", tags=tags)["run"]
+    fold["data"]["metrics"] = [{"key": "accuracy", "value": 0.6}, {"key": "fold", "value": 3}]
+    assert client.reports([run])[0].metrics == {"accuracy": 0.95}
+
+
 def test_the_page_for_agents_is_short_and_becomes_a_skill(tmp_path):
     page = (ROOT / "docs/how-to/agents.md").read_text()
     assert len(page.split()) < 800
@@ -212,7 +227,7 @@ def test_the_page_for_agents_is_short_and_becomes_a_skill(tmp_path):
 @pytest.mark.parametrize(
     "question",
     ["rev-parse HEAD", "rev-parse --verify --short HEAD", "rev-parse --short=10 HEAD", "rev-parse --abbrev-ref HEAD",
-     "describe --always --dirty --tags", "log -n 1 --pretty=format:%H", "-C . rev-parse HEAD", "status --porcelain"],
+     "diff --quiet", "log -n 1 --pretty=format:%H", "-C . rev-parse HEAD", "status --porcelain"],
 )  # fmt: skip
 def test_git_in_a_run_answers_as_in_the_repository(write, git, tmp_path, monkeypatch, question):
     project = write({"train.py": ""})
@@ -253,3 +268,5 @@ def test_a_script_gets_the_packages_of_its_member_of_a_workspace(client, write, 
     write({"pyproject.toml": top, f"{member}/pyproject.toml": own, f"{member}/train.py": ""})
     submission = client.prepare_run(["python", f"{member}/train.py"], Options(python="3.12"), again="", resume="")
     assert submission.recipe.needs.folder == folder
+    of_the_top = ["python", "top.py", "--config", f"{member}/train.py"]
+    assert client.prepare_run(of_the_top, Options(python="3.12"), again="", resume="").recipe.needs.folder == "."

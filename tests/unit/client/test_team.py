@@ -99,7 +99,7 @@ def test_a_piped_value_is_stored_and_never_shown(platform, client, monkeypatch, 
         assert main.run(["secret", "set", *words]) == 64
     assert main.run(["secret", "--json"]) == 0
     assert "s3cr3t" not in "".join(capsys.readouterr())
-    assert values_in(platform.kubernetes["secrets/mlops-secrets"])["TOKEN"].value == value
+    assert values_in(platform.kubernetes["secrets/mlops-stored-secrets"])["TOKEN"].value == value
 
 
 @pytest.fixture

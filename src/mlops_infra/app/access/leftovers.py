@@ -17,6 +17,7 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.contract.jobs import ID, SCHEDULE, has_job_ended
 from mlops_infra.pod.contract.names import ABOUT, ORDER, SERVING_LOGIN
+from mlops_infra.pod.contract.team_values import TEAM_SECRETS, WEBHOOKS
 
 __all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of", "person_of"]
 
@@ -25,7 +26,9 @@ _KEYS = ApiList("secrets", ENDPOINT, "v1")
 _LOGINS = ApiList("secrets", api_version="v1", fields=f"metadata.name={SERVING_LOGIN}")
 _BINDINGS = ApiList("rolebindings", api_version="rbac.authorization.k8s.io/v1")
 _SCHEDULES = ApiList("cronjobs", SCHEDULE, "batch/v1")
-PROBES = frozenset({_SCHEDULES, _JOBS, _KEYS, _LOGINS, _BINDINGS})
+_TEAM_SECRETS = ApiList("secrets", api_version="v1", fields=f"metadata.name={TEAM_SECRETS}")
+_WEBHOOKS = ApiList("secrets", api_version="v1", fields=f"metadata.name={WEBHOOKS}")
+PROBES = frozenset({_SCHEDULES, _JOBS, _KEYS, _LOGINS, _BINDINGS, _TEAM_SECRETS, _WEBHOOKS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +37,7 @@ class Leftovers:
 
     `runs` are the ids of these people's unfinished runs, and `jobs` their other Jobs. `endpoints` have keys, and
     `accounts` are the service accounts with rights, whose tokens they may have. `schedules` are those that they
-    have made, which go on.
+    have made, which go on. `secrets` and `webhooks` are the names of the team's, whose values they could read.
     """
 
     namespace: str
@@ -45,6 +48,8 @@ class Leftovers:
     has_serving_login: bool
     accounts: tuple[str, ...]
     schedules: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()
+    webhooks: tuple[str, ...] = ()
 
 
 def leftovers_of(platform: Platform, revoked: Iterable[Grant], kept: Iterable[Grant]) -> tuple[Leftovers, ...] | None:
@@ -71,6 +76,9 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
     def listed(probe: ApiList) -> list[Mapping[str, Any]]:
         return [item for item in api.value(probe) or () if Object(item).namespace == namespace]
 
+    def entries(probe: ApiList, name: str) -> tuple[str, ...]:
+        return tuple(sorted(key for one in listed(probe) if Object(one).name == name for key in one.get("data") or ()))
+
     unfinished = [job for job in map(Object, listed(_JOBS)) if is_unfinished(job)]
     theirs = [job for job in unfinished if person_of(job) in people and SCHEDULE not in job.labels]
     secrets = map(Object, listed(_KEYS))
@@ -85,6 +93,8 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
         schedules=tuple(
             made.labels[SCHEDULE] for made in map(Object, listed(_SCHEDULES)) if _author_of(made) in people
         ),
+        secrets=entries(_TEAM_SECRETS, TEAM_SECRETS),
+        webhooks=entries(_WEBHOOKS, WEBHOOKS),
     )
 
 

@@ -33,6 +33,7 @@ def renew(
     from mlops_infra.client.runs.schedules import list_schedules
     from mlops_infra.client.serving.endpoints import list_endpoints
     from mlops_infra.client.serving.renewal import renew_endpoint
+    from mlops_infra.client.team.webhooks import renew_notifier
 
     screen = Screen(as_json=as_json)
     session = shared.client(screen).session
@@ -48,6 +49,8 @@ def renew(
         screen.confirm(
             f"Renew {listed}?", UsageError(f"This renews {listed}", remedy="Add --yes, or give their names.")
         )
+    if not names:
+        renew_notifier(session)
     exit_code = 0
     for name in chosen:
         if name in schedules and session.settings.is_outdated:

@@ -43,4 +43,4 @@ def wait(
     if timed_out:
         screen.say(f"not all have ended within {timeout}, and they continue. To wait longer, repeat this command.")
         return ExitCode.TIMED_OUT
-    return ExitCode.DONE if all(run.state == "finished" or run.is_held for run in runs) else ExitCode.FAILED
+    return ExitCode.DONE if all(run.state == "finished" for run in runs) else ExitCode.FAILED

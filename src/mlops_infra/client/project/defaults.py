@@ -61,7 +61,9 @@ def with_defaults(options: Options, kind: str, folder: Path, say: Callable[[str]
 def merged_with(options: Options, defaults: Options, fields: Iterable[str]) -> tuple[Options, list[str]]:
     """Returns the options with these fields of the defaults, and the names of those that have counted."""
     # What was typed goes first, also in the choice between an image and packages.
-    if options.image:
+    if options.models:
+        fields = [name for name in fields if name not in ("packages", "python", "as_of", "image")]
+    elif options.image:
         fields = [name for name in fields if name not in ("packages", "python", "as_of")]
     elif options.packages or options.python or options.as_of:
         fields = [name for name in fields if name != "image"]

@@ -119,7 +119,7 @@ def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: 
 
 
 def _members_with_scripts(tree: Tree, words: Sequence[str]) -> list[PurePosixPath]:
-    """Returns the members of a uv workspace below the current folder that have one of the command's scripts."""
+    """Returns the members of a uv workspace below the current folder that have the command's script."""
     if words[:1] == ["uv"]:
         return []  # It chooses the packages itself.
     tops = [top for top in upwards(tree.folder) if "workspace" in tool(table_of(tree, top / "pyproject.toml"), "uv")]
@@ -130,7 +130,9 @@ def _members_with_scripts(tree: Tree, words: Sequence[str]) -> list[PurePosixPat
     def is_listed(folder: PurePosixPath, key: str) -> bool:
         return any(PurePosixPath("/", folder).match(f"/{tops[0] / pattern}") for pattern in workspace.get(key, ()))
 
-    folders = [folder for folder in beside_scripts(tree, words) if str(folder / "pyproject.toml") in tree.files]
+    # Later words, and those after a module, are its arguments.
+    executed = next(([word] for word in words if word == "-m" or word.endswith((".py", ".sh", ".ipynb"))), [])
+    folders = [folder for folder in beside_scripts(tree, executed) if str(folder / "pyproject.toml") in tree.files]
     return [folder for folder in folders if is_listed(folder, "members") and not is_listed(folder, "exclude")]
 
 

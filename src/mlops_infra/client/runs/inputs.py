@@ -44,12 +44,12 @@ def refuse_moving_inputs(options: Options, command: Sequence[str]) -> None:
     moving = [source for source in sources if is_run_name(_name_in(source))]
     moving += (model for model in options.models if not model.rpartition("/")[2].isdigit())
     if moving:
-        inner = [word for text in options.data if text.startswith(RUN_PREFIX) for word in ("--data", text)]
-        inner += (word for model in options.models for word in ("--with", model))
+        inner = [word for text in options.data for word in ("--data", text)]
+        inner += (word for package in options.packages for word in ("--with", package))
         raise UsageError(
             f"A schedule would keep what {moving[0]} means today",
-            remedy="Let it start a run, which looks each time: mlops run --every … --name NAME --with-mlops -- "
-            + shlex.join(["mlops", "run", *inner, "--", *command]),
+            remedy="Let it start a run, which looks each time and gets the other options too: "
+            f"mlops run --every … --name NAME --with-mlops -- mlops run {shlex.join(inner)} … -- {shlex.join(command)}",
         )
 
 

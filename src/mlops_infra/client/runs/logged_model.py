@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from packaging.utils import canonicalize_name
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.project.conda_files import name_in, of_environment
+from mlops_infra.client.project.conda_files import FORGE, name_in, of_environment
 from mlops_infra.client.project.decoding import decode_leniently
 from mlops_infra.client.project.plan import CONDA, with_python
 from mlops_infra.client.project.python import DEFAULT, python_named
@@ -21,7 +21,7 @@ from mlops_infra.client.runs.runs import model_version, search_runs
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.tracking import Tracking, artifact_path, experiment_ids, tags_of
 from mlops_infra.pod.common.web import ignoring
-from mlops_infra.pod.contract.recipe import Needs
+from mlops_infra.pod.contract.recipe import Needs, Recipe
 
 WITH_TAG = "mlops.with"
 """The tag of a run with a JSON list of those values of --with that a model of it can inherit."""
@@ -31,8 +31,12 @@ _OF_THE_PROJECT = re.compile(r"(-e|--editable)[ =]*(\.|/|file:).*|\.(\[.*\])?|\S
 _FROM_AN_INDEX = re.compile(rf"({CONDA})?\w[\w.-]*(\[[\w, -]*\])? *([<>=!~][^/@$]*)?")
 
 
-def tags_for_inheriting(tree: Tree, packages: Sequence[str]) -> dict[str, str]:
+def tags_for_inheriting(tree: Tree, packages: Sequence[str], recipe: Recipe) -> dict[str, str]:
     """Returns a run's tag. A model has neither the project's files nor the secrets that other values need."""
+    needs = recipe.needs or Needs()
+    variables = [name for name in (*recipe.env, *recipe.secrets) if re.match("(UV|PIP)_.*(INDEX|LINKS)", name)]
+    if needs.indexes or variables or set(needs.channels) - {FORGE}:
+        return {}  # Without the run's own index, a name may be that of a stranger's package.
     named = [package for package in packages if _FROM_AN_INDEX.fullmatch(package) and not is_file(tree, package)]
     return {WITH_TAG: json.dumps(named)} if named else {}
 

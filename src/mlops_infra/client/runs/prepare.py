@@ -140,13 +140,14 @@ def submission_of_tree(
     recipe = replace(recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say))
     for notice in notices_about(tree, command.words, with_outputs=is_release, passed=env_files.paths):
         say(notice)
+    has_model = any(package.startswith("models:") for package in packages)
     if outer := outer_run():
         around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
-        if around.needs and as_of in ("", COMMIT):  # The project has come without its history.
+        # The project has come without its history.
+        if around.needs and as_of in ("", COMMIT) and not has_model:
             as_of = around.needs.as_of or as_of
     recipe = with_run_files(session, recipe, say)
-    recipe = replace(recipe, tags=recipe.tags | tags_for_inheriting(tree, packages))
-    if any(package.startswith("models:") for package in packages):
+    if has_model:
         recipe = _with_model(session, recipe, tree, packages, as_of, say)
     elif not recipe.image:
         packages = [*packages, *command.packages]
@@ -156,6 +157,7 @@ def submission_of_tree(
         if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
             name_missing_imports(tree, command.words, plan, say)
         recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
+    recipe = replace(recipe, tags=recipe.tags | tags_for_inheriting(tree, packages, recipe))
     for notice in (*notices_about_paths(tree, recipe), *notices_about_tools(tree, recipe), *unreachable(tree, recipe)):
         say(notice)
     if env_files.paths:

@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.terminal_text import plain_lines
@@ -30,7 +30,7 @@ _EACH = "mlops.each."
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A run with its parameters and the last value of each metric, also of MLflow runs that its program has started."""
+    """A run with its parameters and the last value of each metric, also of the top MLflow runs of its program."""
 
     run: Run
     parameters: dict[str, str]
@@ -61,8 +61,14 @@ def reports_of(session: Session, runs: Sequence[Run]) -> list[Report]:
     def report_of(run: Run) -> Report:
         parameters: dict[str, str] = {}
         metrics: dict[str, float] = {}
-        for recorded in reversed(mlflow_runs_of(session.tracking, experiments, run)):
+        found = mlflow_runs_of(session.tracking, experiments, run)
+        known = {recorded["info"]["run_id"] for recorded in found}
+        # Its own values count most, and then the newest.
+        found.reverse()
+        for recorded in sorted(found, key=lambda recorded: recorded["info"]["run_id"] == run.run):
             tags = tags_of(recorded)
+            if tags.get("mlflow.parentRunId") in known:
+                continue  # A trial or a fold is not the result.
             parameters |= {tag.removeprefix(_EACH): tags[tag] for tag in tags if tag.startswith(_EACH)}
             parameters |= {logged["key"]: logged["value"] for logged in recorded["data"].get("params", ())}
             metrics |= programs_metrics({one["key"]: metric_value(one) for one in recorded["data"].get("metrics", ())})
@@ -84,7 +90,14 @@ def as_they_are(session: Session, runs: Sequence[Run]) -> list[Run]:
     """Returns these runs as `mlops ps` shows them now."""
     jobs = own_jobs(session, f"{ID} in ({','.join(run.id for run in runs)})")
     present = {run.id: run for run in all_runs(session, jobs)}
-    return [present.get(run.id) or (run if run.has_ended else find_run(session, run.id)) for run in runs]
+    return [present.get(run.id) or _without_job(session, run) for run in runs]
+
+
+def _without_job(session: Session, run: Run) -> Run:
+    """Only a stop deletes the Job of an active run, whose program may still tell MLflow that it has finished."""
+    if run.state == "saving":
+        return find_run(session, run.id)
+    return run if run.has_ended else replace(run, state="stopped", reason="")
 
 
 def is_settled(run: Run) -> bool:

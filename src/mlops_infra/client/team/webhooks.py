@@ -17,6 +17,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.endpoints import WATCHES, why_unscheduled
+from mlops_infra.pod.contract.programs_release import has_later_programs
 from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.contract.team_values import (
     NOTIFIER,
@@ -109,6 +110,13 @@ def remove_webhook(session: Session, name: str) -> None:
         session.api("PATCH", f"deployments/{NOTIFIER}", {"metadata": {"annotations": {TEST_PREFIX + name: None}}})
     else:
         session.api("DELETE", f"deployments/{NOTIFIER}")
+
+
+def renew_notifier(session: Session) -> None:
+    """Gives the notifier this release's programs and the platform's present settings, unless it has later ones."""
+    notifier = session.api("GET", f"deployments/{NOTIFIER}")
+    if notifier and not has_later_programs(notifier["spec"]["template"]):
+        _apply_notifier(session)
 
 
 def _refuse_unknown(session: Session, name: str) -> None:

@@ -38,6 +38,12 @@ _PRIVATE_GIT = Failure(
 )
 _FULL_DISK = Failure("No space left on device", "The disk, or /dev/shm, is full.", DISK_REMEDY)
 
+NO_INPUT = Failure(
+    r"EOFError: EOF when reading a line|\bBdbQuit\b|in _raw_input\n(.*\n){1,3}EOFError|click\.exceptions\.Abort",
+    "It has asked for input, and a run has no standard input.",
+    "Add -i, which passes your terminal or your input.",
+)
+
 ANYWHERE = (
     _FULL_DISK,
     Failure("CUDA out of memory", "The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
@@ -45,11 +51,7 @@ ANYWHERE = (
 """These count anywhere in the end of a program's output."""
 
 IN_THE_LAST_ERROR = (
-    Failure(
-        r"EOFError: EOF when reading a line|\bBdbQuit\b|in _raw_input\n(.*\n){1,3}EOFError|click\.exceptions\.Abort",
-        "It has asked for input, and a run has no standard input.",
-        "Add -i, which passes your terminal or your input.",
-    ),
+    NO_INPUT,
     _login(
         r"No API key configured\. Use .?wandb login|api_key not configured \(no-tty\)",
         "Weights & Biases",

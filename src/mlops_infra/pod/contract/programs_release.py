@@ -20,6 +20,10 @@ def has_older_programs(pod: Mapping[str, Any], than: str = RELEASE) -> bool:
     return bool(re.fullmatch(r"[0-9]+(\.[0-9]+)*", release)) and _numbers(release) < _numbers(than)
 
 
+def has_later_programs(pod: Mapping[str, Any]) -> bool:
+    return not has_older_programs(pod) and pod["metadata"]["labels"][PROGRAMS] != RELEASE
+
+
 def is_schedule_outdated(cron_job: Mapping[str, Any]) -> bool:
     return has_older_programs(cron_job["spec"]["jobTemplate"]["spec"]["template"])
 

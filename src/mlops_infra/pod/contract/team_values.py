@@ -5,13 +5,14 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.formats import known_fields
 
-TEAM_SECRETS = "mlops-secrets"
-WEBHOOKS = "mlops-webhooks"
+TEAM_SECRETS = "mlops-stored-secrets"
+WEBHOOKS = "mlops-stored-webhooks"
 """The Secrets that have them, with an entry for each name."""
 OF_TEAM_TAG = "mlops.team_secrets"
 """The tag of a schedule with those names of --secret whose values are the team's, and are read at each start."""
@@ -55,8 +56,12 @@ class Delivery:
 
 
 def values_in(secret: Json | None) -> dict[str, StoredValue]:
-    entries = secret.get("data", {}) if secret else {}
-    return {name: StoredValue.from_json(base64.b64decode(text)) for name, text in sorted(entries.items())}
+    """Passes over an entry that somebody has written with kubectl. Setting its name replaces it."""
+    values = {}
+    for name, text in sorted((secret or {}).get("data", {}).items()):
+        with suppress(ValueError, TypeError, AttributeError):
+            values[name] = StoredValue.from_json(base64.b64decode(text))
+    return values
 
 
 def names_of_team(tags: Mapping[str, str]) -> list[str]:

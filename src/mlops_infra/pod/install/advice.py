@@ -11,8 +11,10 @@ from typing import NamedTuple
 from mlops_infra.pod.common import providers
 from mlops_infra.pod.common.build_tools import way_to_nvcc
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, OFFERED_AS_OF, UNKNOWN_DAY
-from mlops_infra.pod.common.known_failures import ANYWHERE, IN_THE_LAST_ERROR, known_failure
+from mlops_infra.pod.common.known_failures import ANYWHERE, IN_THE_LAST_ERROR, NO_INPUT, known_failure
+from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
 from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.run_input import INPUT_TAG
 from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, Gpu, gpus_in, torch_for, torch_remedy
 
 DISK_IS_FULL = b"No space left on device"
@@ -79,6 +81,11 @@ def explain_failure(output: str, code: int, recipe: Recipe, report: str) -> Advi
 def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | None:
     """Returns the advice for an error that other packages or a login would mend."""
     if known := known_failure(error, IN_THE_LAST_ERROR):
+        is_unattended = recipe.kind != "run" or recipe.tags.keys() & {PARENT_TAG, SCHEDULE_TAG}
+        if known == NO_INPUT and INPUT_TAG in recipe.tags:
+            return Advice("Its input has ended while it asked for more.")
+        if known == NO_INPUT and is_unattended:
+            return Advice(known.problem, "Nobody could answer here, so leave out its questions and breakpoints.")
         return Advice(known.problem, known.remedy)
     if recipe.kind == "release":
         if _NO_KERNEL in error:

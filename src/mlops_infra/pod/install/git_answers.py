@@ -16,17 +16,20 @@ if [ "$1" = -C ] && [ $# -gt 2 ]; then
   folder=$(cd "$2" 2>/dev/null && pwd) question=${{question#"-C $2 "}}
 fi
 case $folder/ in {code}/*) ;; *) exec "$git" "$@" ;; esac
+# A submodule has another commit.
+for path in $("$git" config -f {code}/.gitmodules --get-regexp 'path$' | cut -d' ' -f2); do
+  case $folder/ in {code}/"$path"/*) exec "$git" "$@" ;; esac
+done
 "$git" -C "$folder" rev-parse --git-dir >/dev/null 2>&1 && exec "$git" "$@"
-plain='s/ (--verify|--quiet|-q|--tags|--no-patch|-s)\\b//g; s/-n ?1/-1/; s/--pretty=(t?format:)?/--format=/'
+plain='s/ (--verify|--quiet|-q|--no-patch|-s)\\b//g; s/-n ?1/-1/; s/--pretty=(t?format:)?/--format=/'
 case $(printf %s "$question" | sed -E "$plain") in
   "rev-parse HEAD" | "log -1 --format=%H" | "log --format=%H -1" | "show --format=%H HEAD") echo "$commit" ;;
-  "rev-parse --short HEAD" | "log -1 --format=%h" | "log --format=%h -1" | "describe --always") echo "$short" ;;
+  "rev-parse --short HEAD" | "log -1 --format=%h" | "log --format=%h -1") echo "$short" ;;
   "rev-parse --short="[0-9]*" HEAD") length=${{question#*=}}; echo "$commit" | cut -c "1-${{length%% *}}" ;;
-  "describe --always --dirty" | "describe --dirty --always") echo "$short$dirty" ;;
   "rev-parse --abbrev-ref HEAD") echo "${{branch:-HEAD}}" ;;
   "branch --show-current") echo "$branch" ;;
   "diff" | "diff HEAD" | "diff-index HEAD" | "diff-index HEAD --" | "status" | "status --porcelain" | "status --short")
-    [ -z "$dirty" ] || exec "$git" "$@" ;;
+    [ -z "$dirty" ] || case " $* " in *" --quiet "*) exit 1 ;; *) exec "$git" "$@" ;; esac ;;
   *) exec "$git" "$@" ;;
 esac
 """
@@ -45,7 +48,7 @@ def answer_for_git(tags: Mapping[str, str]) -> list[str]:
         "commit": commit,
         "short": commit[:7],
         "branch": tags.get("mlflow.source.git.branch", ""),
-        "dirty": "-dirty" if tags.get("mlflow.source.git.dirty") == "true" else "",
+        "dirty": "true" if tags.get("mlflow.source.git.dirty") == "true" else "",
     }
     script = CONTROL / "git/git"
     script.parent.mkdir(exist_ok=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import posixpath
-import shutil
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -93,7 +92,13 @@ class StoredInputs:
             # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
             for path in view.glob("*"):
                 remove(path)
-            shutil.copytree(top, view, symlinks=True, copy_function=os.link, dirs_exist_ok=True)
+            view.mkdir(parents=True, exist_ok=True)
+            for parent, folders, files in os.walk(top):
+                for path in (Path(parent, name) for name in (*folders, *files)):
+                    if path.is_dir() and not path.is_symlink():
+                        (view / path.relative_to(top)).mkdir()
+                    else:
+                        os.link(path, view / path.relative_to(top), follow_symlinks=False)
 
     def _end_if_stopped(self) -> None:
         if self.sets.stopping.is_set():

@@ -9,12 +9,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.contract.endpoints import ENDPOINT, is_held
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.contract.jobs import ID, STARTS, WAS_STOPPED, exit_code_of
 from mlops_infra.pod.contract.order import Result
 from mlops_infra.pod.jobs.schedule import HAS_STARTED, run_id_of
 from mlops_infra.pod.serving.probation import probation_of
 from mlops_infra.pod.serving.rejections import rejections_of
+from mlops_infra.pod.serving.switching import version_of
 
 _LONGEST_REASON = 400
 
@@ -92,11 +93,12 @@ def failed_probations(deployments: Sequence[Json]) -> Iterator[Event]:
 
 
 def unready_endpoints(releases: Sequence[Json], deployments: Sequence[Json]) -> set[str]:
-    """Returns those without a ready replica. While a release starts one, its own result tells."""
+    """Returns those without a ready replica. If a release is starting its version there, its result tells."""
+    unfinished = {job["metadata"]["labels"][ID] for job in releases if exit_code_of(job) is None}
     starting = {
-        job["metadata"]["labels"][ENDPOINT]
-        for job in releases
-        if exit_code_of(job) is None and not is_held(job["metadata"]["annotations"])
+        deployment["metadata"]["labels"][ENDPOINT]
+        for deployment in deployments
+        if version_of(deployment["spec"]["template"]) in unfinished
     }
     unready = [one for one in deployments if one["spec"]["replicas"] and not one["status"].get("readyReplicas")]
     return {deployment["metadata"]["labels"][ENDPOINT] for deployment in unready} - starting
