@@ -46,7 +46,8 @@ def _raw_keys() -> Iterator[None]:
     import termios
     import tty
 
-    before = tty.setraw(0, termios.TCSANOW)
+    before = termios.tcgetattr(0)
+    tty.setraw(0, termios.TCSANOW)
     mode = termios.tcgetattr(0)
     mode[tty.OFLAG] = before[tty.OFLAG]
     termios.tcsetattr(0, termios.TCSANOW, mode)
