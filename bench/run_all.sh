@@ -29,7 +29,7 @@ for bench in "help.py" "fleet.py" "fresh.py bare" "noop.py" "failover.py" "fresh
 done
 # Other hosts, so another lab.
 (cd "$MLOPS_INFRA_BENCH_SITE" && "$program" lab down)
-for bench in machines.py survival.py volumes.py addons.py network.py ml.py "workbench.py run packages ps exec sweep growth" commands.py policies.py page.py serving.py language_model.py data.py snapshots.py writers.py releases.py; do
+for bench in machines.py survival.py volumes.py addons.py network.py ml.py "workbench.py run packages ps exec sweep growth" commands.py policies.py page.py serving.py language_model.py waking.py data.py snapshots.py writers.py releases.py; do
   # shellcheck disable=SC2086
   timeout 3000 "$PYTHON" bench/$bench || failed+=("$bench")
   (cd "$MLOPS_INFRA_BENCH_SITE" && "$program" lab down)

@@ -12,8 +12,8 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
 
 
-def stand_in(reference, package, program):
-    """Puts conda-forge's packages into the lab's mirror, as an image with a program at this path."""
+def conda_root(package):
+    """Returns a cached folder with conda-forge's packages."""
     if not shutil.which("micromamba"):
         pytest.skip(f"micromamba is needed for conda-forge's {package}")
     layout = MirrorLayout(default_directory())
@@ -22,7 +22,13 @@ def stand_in(reference, package, program):
         words = ["create", "-qy", "-p", into / "root", "--relocate-prefix", "/opt/conda", "-c", "conda-forge"]
         subprocess.run(["micromamba", *words, *package.split()], check=True)
 
-    root = layout.products.product("conda-environment", {"package": package}, make) / "root"
+    return layout.products.product("conda-environment", {"package": package}, make) / "root"
+
+
+def stand_in(reference, package, program):
+    """Puts conda-forge's packages into the lab's mirror, as an image with a program at this path."""
+    layout = MirrorLayout(default_directory())
+    root = conda_root(package)
     files = [one for one in files_below(root, "/opt/conda") if "/include/" not in one.path]
     files.append(LayerFile(b"", program, link=f"/opt/conda/bin/{Path(program).name}"))
     files += LayerFile(Path("/bin/dash"), "/usr/bin/sh"), LayerFile(Path("/bin/sleep"), "/usr/bin/sleep")

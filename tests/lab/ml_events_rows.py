@@ -119,6 +119,8 @@ class Series(Run):
 class Endpoint(Row):
     """`calls` is the file in which the caller notes the time and the status of each answer."""
 
+    path = "/"
+
     def __init__(self, member, name, size):
         super().__init__(member, f"app.kubernetes.io/name=serve-{name}", size)
         self.name = name
@@ -141,3 +143,18 @@ class Endpoint(Row):
         if cell == DEGRADES:
             assert self.before & {pod.name for pod in self.pods()}, "no replica has survived"
             assert statuses["200"] > len(failed), evidence
+
+
+class Sleeper(Endpoint):
+    """An endpoint that sleeps during an event, while only a probe calls it. Its pod is the router."""
+
+    path = "/health"
+
+    def __init__(self, member, name):
+        super().__init__(member, name, 1)
+        self.selector = "mlops/watches=ROUTER"
+
+    def check(self, cell):
+        status, text = self.member.call(self.name, "/work.py")
+        assert status == 200, f"it has not woken: {status} {text}"
+        super().check(cell)

@@ -53,7 +53,7 @@ _SETTINGS = {
 }
 
 
-def _write(name, config):
+def write_platform(name, config):
     shutil.copyfile(CLUSTER, config)
     configure(config, **_SETTINGS[name])
     config.write_text(pinned_text(config.read_text()))
@@ -62,7 +62,7 @@ def _write(name, config):
 
 
 def _platform(name, tmp_path_factory):
-    return ml_platform(tmp_path_factory.mktemp(name), write=lambda lab: _write(name, lab.config))
+    return ml_platform(tmp_path_factory.mktemp(name), write=lambda lab: write_platform(name, lab.config))
 
 
 @pytest.fixture(scope="session")
@@ -105,4 +105,4 @@ def delete_runs(lab):
 
 
 if __name__ == "__main__":
-    _write(sys.argv[1], Path(sys.argv[2], "cluster.yaml"))
+    write_platform(sys.argv[1], Path(sys.argv[2], "cluster.yaml"))

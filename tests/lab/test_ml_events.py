@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 
 import ml_events_table as table
 import pytest
-from ml_events_rows import Endpoint, Notebook, Run, Series
+from ml_events_rows import Endpoint, Notebook, Run, Series, Sleeper
 from ml_platforms import delete_runs
 from ml_site import DOMAIN, WORKERS, User, primary, wait_until_healthy
 from platform_lab import MAIN, wait_for
@@ -94,12 +94,13 @@ def rows(lab, owner, logged_in):
     def start(*options):
         return owner.json("run", "--detach", *SMALL, *options)["id"]
 
-    def serve(name, replicas):
-        scale = (f"--replicas={replicas}", f"--max-replicas={replicas}")
+    def serve(name, replicas, *more):
+        scale = (f"--replicas={replicas}", f"--max-replicas={replicas}", *more)
         owner("serve", f"--name={name}", "--port=8000", *scale, *SMALL, "--", "python", "-m", "http.server")
         return Endpoint(logged_in, name, replicas)
 
     owner.write("work.py", WORK)
+    owner.write("health", "It answers the probe while it is awake.")
     owner.mirror()
     work = ("--", "python", "work.py")
     first, second = sorted(set(WORKERS) - {primary(lab)})[:2]
@@ -114,6 +115,8 @@ def rows(lab, owner, logged_in):
             owner("run", "--every=* * * * *", "--deadline=5h", "--name=events", *SMALL, *work)
             found[table.SCHEDULE] = Series(logged_in, "mlops/starts=events", "mlops/schedule=events,mlops/id")
             found[table.ONE_REPLICA] = serve("words", 1)
+            serve("sleeper", 1, "--sleep-after=10s")
+            found[table.SLEEPING] = Sleeper(logged_in, "sleeper")
             found[table.RUN] = Run(logged_in, start("--time=5h", *work))
             sweep = start("--each=n=1..20", "--at-most=1", *work, "{n}")
             found[table.SWEEP] = Series(logged_in, f"mlops/id={sweep}", f"mlops/parent={sweep}")
@@ -123,7 +126,7 @@ def rows(lab, owner, logged_in):
         assert found.keys() == table.TABLE.keys()
         yield found
     finally:
-        for name in ("events", "shop", "words"):
+        for name in ("events", "shop", "words", "sleeper"):
             logged_in("stop", name, "--yes", rc=None)
         delete_runs(lab)
 
@@ -189,7 +192,9 @@ class Column:
         self.each(Run, "works before the event", Run.write, 420)
         self.each(Run, "saves before the event", Run.check_saved)
         self.each((Run, Endpoint), "is ready before the event", lambda row: row.remember_pods())
-        with calls_to(self.rows[table.ONE_REPLICA]), calls_to(self.rows[table.TWO_REPLICAS]):
+        with ExitStack() as calls:
+            for name in (table.ONE_REPLICA, table.TWO_REPLICAS, table.SLEEPING):
+                calls.enter_context(calls_to(self.rows[name]))
             self.each(Endpoint, "answers before the event", Endpoint.check_answers)
             yield
         assert not self.wrong, "\n\n".join(
@@ -228,7 +233,7 @@ def calls_to(endpoint):
         while read -t 1; [ $? -gt 128 ]; do
           printf -v now '%(%T)T'
           curl -s -m 20 -o /dev/null --cacert "$AWS_CA_BUNDLE" -H @{endpoint.name}.key -w "$now %{{http_code}}\\n" \\
-            https://{endpoint.name}.{DOMAIN}/ >>{endpoint.calls}
+            https://{endpoint.name}.{DOMAIN}{endpoint.path} >>{endpoint.calls}
         done
     """
     with endpoint.member.start("bash", "-c", script, stdin=subprocess.PIPE, stdout=None, stderr=None):

@@ -55,6 +55,7 @@ class Member:
             "--name=shop",
             "--name=shop-vision",
             "--name=shop-apps",
+            *(f"--name={name}" for name in ("words-vision", "all-models-vision", "sleeper")),
             *(f"--name={name}" for name in ("words", "streamlit", "gradio", "chat-vision", "mlops-infra-smoke")),
             "--",
         ]

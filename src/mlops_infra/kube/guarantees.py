@@ -16,6 +16,7 @@ from typing import Literal
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.pod.contract.names import PERSON
+from mlops_infra.pod.contract.sleep import SLEEP_AFTER
 
 __all__ = [
     "JOB_UID",
@@ -240,7 +241,11 @@ class Room:
     def take(self, claimant: Consumer, count: int) -> list[Consumer] | None:
         """Reserves room for so many pods, and returns the borrowers that lose theirs. None if that would not help."""
         allowed = [node.name for node in self._nodes if matches(claimant.template, node)]
-        for guaranteed, borrowers in self._swaps(allowed, count):
+        choices = self._swaps(allowed, count)
+        if SLEEP_AFTER in claimant.template.annotations:
+            # One request must not cost a guaranteed run its GPUs.
+            choices = islice(choices, 1)
+        for guaranteed, borrowers in choices:
             borrowed = _by_team(borrowers)
             # First the team that borrows least is spared, and its most urgent Job.
             candidates = sorted(borrowers, key=lambda job: (borrowed[job.team], job.team, job.rank))

@@ -6,6 +6,7 @@ tells the kubelet when the replica is ready, when its program has to be restarte
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import socket
@@ -25,10 +26,11 @@ from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.web import RequestError, request
 from mlops_infra.pod.contract import keys
 from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
-from mlops_infra.pod.contract.names import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT
+from mlops_infra.pod.contract.names import KEY_MAP, LAST_USE, LOADED, LOG_SOCKET, METRICS_PORT
 from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.serving import first_request, record_buffer, sample
+from mlops_infra.pod.serving.admin_socket import ask_haproxy
 from mlops_infra.pod.serving.archives import hold_unpacked
 from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.health import Health
@@ -85,6 +87,7 @@ class Helper:
             "/metrics": self._metrics,
             "/counts": lambda: self._counts().to_json(),
             "/keys": lambda: f"{self._loaded_keys()}\n",
+            "/idle": lambda: f"{self._idle_seconds()}\n",
             "/started": self._startup,
             "/ready": self._readiness,
             "/alive": self._liveness,
@@ -144,12 +147,7 @@ class Helper:
         return self._ask_for_bytes(command).decode()
 
     def _ask_for_bytes(self, command: str) -> bytes:
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(4)
-            connection.connect(str(Path(self._gateway.sockets, ADMIN_SOCKET)))
-            connection.sendall(f"{command}\n".encode())
-            with connection.makefile("rb") as answer:
-                return answer.read()
+        return ask_haproxy(self._gateway.sockets, command)
 
     def _change(self, command: str) -> None:
         if complaint := self._ask(command).strip():
@@ -169,6 +167,13 @@ class Helper:
         return replace(
             self._log.counts(), waiting=waiting, open_answers=(answered - upgraded).total(), silences=silences
         )
+
+    def _idle_seconds(self) -> float:
+        """Returns the time since the last request that was no probe began, or 0 while one is open."""
+        if self._under_way("started"):
+            return 0
+        used = re.search(r"value=<(\d+)>", self._ask(f"get var {LAST_USE}"))
+        return max(time.time() - int(used[1]) - 1, 0.001) if used else math.inf
 
     def _metrics(self) -> str:
         labels = f'endpoint="{self._gateway.endpoint}",version="{self._gateway.version}"'

@@ -24,6 +24,7 @@ from mlops_infra.pod.common.text import say
 from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.contract.jobs import STARTS
 from mlops_infra.pod.contract.names import METRICS_PORT
+from mlops_infra.pod.contract.sleep import ROUTER
 from mlops_infra.pod.contract.team_values import (
     DELIVERIES,
     NOTIFIER,
@@ -101,11 +102,10 @@ class Notifier:
             *events.rejected_releases(releases, deployments),
             *events.failed_probations(deployments),
         ]
-        unready = events.unready_endpoints(releases, deployments)
+        router = self._api("GET", f"deployments/{ROUTER}")
+        unready = events.unready_endpoints(releases, deployments, router)
         self._unready_since = {name: self._unready_since.get(name, now) for name in unready}
-        self._is_ready = {
-            one["metadata"]["labels"][ENDPOINT]: bool(one["status"].get("readyReplicas")) for one in deployments
-        }
+        self._is_ready = {one["metadata"]["labels"][ENDPOINT]: events.answers(one, router) for one in deployments}
 
     def _test(self, name: str, delivery: Delivery, request: str) -> None:
         # A pod that is being replaced may have another URL.

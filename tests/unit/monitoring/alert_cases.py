@@ -566,6 +566,8 @@ CASES: tuple[Case, ...] = (
     Case("NetworkPolicyWriterDown", *_both('kube_deployment_status_replicas_available{namespace="kube-system",deployment="network-policy-writer"}', "0x60", "1x60")),
     Case("DataFolderFails", *_both('data_folder_works{folder="sets",node="w1"}', "0x30", "1x30")),
     Case("SharedFolderFails", *_both('shared_folder_works{node="w1"}', "0x30", "1x30")),
+    Case("MlEndpointDown", _endpoint("0x60"), _endpoint("0x60") | {'mlops_endpoint_waking{namespace="vision",endpoint="a"}': "1x60"}),
+    Case("MlRouterDown", *_both('kube_deployment_status_replicas_available{namespace="vision",deployment="mlops-router"}', "0x60", "1x60")),
     Case("MlEndpointDown", _endpoint("1x27 0x30"), _endpoint("1x28 0x30")),
     Case("MlEndpointDown", _endpoint("1x9 0x50"), _endpoint("1x9 0x50", autoscaler="other")),
     Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "7x60", 'mlops_endpoint_hanging_requests{endpoint="a"}': "1x60"} for one in _both('mlops_endpoint_generated_tokens_total{endpoint="a"}', "9x60", "9+60x60"))),

@@ -11,6 +11,7 @@ from mlops_infra.kube.pod import Pod, Workload
 from mlops_infra.kube.quota import exceeded_quota
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.sleep import ALL_MODELS, ROUTER
 
 __all__ = ["SingleReplica", "endpoint_of", "replicas_beside", "single_replicas", "start_seconds"]
 
@@ -33,7 +34,9 @@ class SingleReplica:
 
 
 def endpoint_of(pod: Pod) -> str:
-    """Returns NAMESPACE/NAME for a replica, and nothing for a canary or any other pod."""
+    """Returns NAMESPACE/NAME for a replica or a router, and nothing for a canary or any other pod."""
+    if pod.kind == "Deployment" and pod.owner == ROUTER:
+        return f"{pod.namespace}/{ALL_MODELS}"
     name = pod.labels.get(ENDPOINT)
     if name and pod.kind == "Deployment" and pod.owner == f"serve-{name}":
         return f"{pod.namespace}/{name}"

@@ -123,6 +123,7 @@ ENDPOINT_DEFAULTS: dict[str, Any] = {
     "canary": "2m",
     "start_timeout": "15m",
     "hang_timeout": "10m",
+    "sleep_after": "never",
     "record": False,
     "record_share": 100,
     "record_days": 30,
@@ -148,6 +149,7 @@ class EndpointOptions:
     canary: str | None = None
     start_timeout: str | None = None
     hang_timeout: str | None = None
+    sleep_after: str | None = None
     keep: bool = False
     replace: bool = False
     allow_slower: bool = False
@@ -199,6 +201,14 @@ class EndpointOptions:
         seconds_of(self.value("start_timeout"), "--start-timeout")
         if seconds_of(self.value("hang_timeout"), "--hang-timeout") < 30:
             raise UsageError("--hang-timeout is too short to tell that a program hangs", remedy="Give at least 30s.")
+        if 0 < self.idle_seconds < 10:
+            raise UsageError("--sleep-after is too short", remedy="Give at least 10s.")
+
+    @property
+    def idle_seconds(self) -> int:
+        """Those of --sleep-after, or 0 if it never sleeps."""
+        text = self.value("sleep_after")
+        return 0 if text == "never" else seconds_of(text, "--sleep-after")
 
     def check_max_replicas(self) -> None:
         """Without `replicas` this has to wait: they depend on the kind of model, and on the earlier version."""

@@ -121,7 +121,7 @@ class Screen:
         rows = [heading, *map(_run_row, runs)]
         served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES", "WHY")]
         for endpoint in endpoints:
-            ready = f"{endpoint.ready}/{endpoint.replicas}"
+            ready = endpoint.readiness
             why = "; ".join(filter(None, [(unready or {}).get(endpoint.name, ""), *endpoint.notices]))
             served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves), why))
         parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, _traffic_rows(endpoints)]

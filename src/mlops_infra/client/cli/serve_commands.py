@@ -63,6 +63,12 @@ def serve(
     hang_timeout: str = typer.Option(
         "10m", "--hang-timeout", metavar="SPAN", help="Restart a program that hangs, or fails --health, for this long."
     ),
+    sleep_after: str | None = typer.Option(
+        None,
+        "--sleep-after",
+        metavar="SPAN|never",
+        help="Free its GPUs and memory after this idle time.",
+    ),
     allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
     check: str = typer.Option(
         "", "--check", metavar="FILE", help="Requests as JSON or JSON Lines, which the new version has to answer."
@@ -118,7 +124,7 @@ def serve(
         name=name, port=port, health=health, grpc=grpc, sticky=sticky, batch=batch, max_replicas=max_replicas,
         keep=keep, replace=replace, allow_slower=allow_slower, allow_repeat=allow_repeat,
         allow_different=allow_different, check=check, share=share, hold=hold,
-        record=record, record_share=record_share, record_days=record_days,
+        record=record, record_share=record_share, record_days=record_days, sleep_after=sleep_after,
         **{option: value for option, value in with_defaults.items() if _is_typed(context, option)},
     )  # fmt: skip
     from mlops_infra.client.base.login import outer_run
@@ -147,6 +153,8 @@ def serve(
     if not outer_run():
         curl = version.curl_line()
         text += f" To call it:\n{curl}"
+    if served.shared_url:
+        screen.say(f"it is also the model {served.name} at {served.shared_url}/v1, with `mlops key all-models`")
     screen.answer({**asdict(served), "curl": curl, "changed": served.version == started.id}, text)
     return 0
 

@@ -15,9 +15,10 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract import keys
-from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.endpoints import ENDPOINT, WATCHES
 from mlops_infra.pod.contract.jobs import conditions, is_leaving
 from mlops_infra.pod.contract.names import METRICS_PORT
+from mlops_infra.pod.contract.sleep import ALL_MODELS, ROUTER_LABELS, needs_router
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import INGRESS_DELAY
 
@@ -166,12 +167,23 @@ class Keys:
             matters = "Ready" in conditions(pod) or (also_unready and pod["status"].get("phase") == "Running")
             if matters and not self._has_loaded(name, fingerprint):
                 behind.append(name)
+        for pod in self._routers():
+            name = pod["metadata"]["name"]
+            if "Ready" in conditions(pod) and not self._has_loaded(name, fingerprint, f"/keys/{self._endpoint}"):
+                behind.append(name)
         return behind
 
-    def _has_loaded(self, pod: str, fingerprint: str) -> bool:
+    def _routers(self) -> list[Json]:
+        """Returns the pods of the router, if that checks these keys. One that is not ready has no keys at all."""
+        deployment = self._session.api("GET", f"deployments/serve-{self._endpoint}")
+        if self._endpoint != ALL_MODELS and not (deployment and needs_router(deployment["spec"]["template"])):
+            return []
+        return self._session.items("pods", f"{WATCHES}={ROUTER_LABELS[WATCHES]}")
+
+    def _has_loaded(self, pod: str, fingerprint: str, page: str = "/keys") -> bool:
         # Each layer of the connection has its own errors.
         with suppress(Exception):
-            return fingerprint in self._session.page(pod, METRICS_PORT, "/keys")
+            return fingerprint in self._session.page(pod, METRICS_PORT, page)
         return False
 
 

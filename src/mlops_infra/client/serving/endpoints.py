@@ -35,6 +35,15 @@ from mlops_infra.pod.contract.endpoints import (
 )
 from mlops_infra.pod.contract.jobs import is_leaving
 from mlops_infra.pod.contract.programs_release import is_endpoint_outdated
+from mlops_infra.pod.contract.sleep import (
+    ROUTER_LABELS,
+    SleepState,
+    is_language_model,
+    needs_router,
+    shared_subdomain,
+    sleep_state,
+    waking_of,
+)
 from mlops_infra.pod.serving.switching import STORED, VERSION, kept_templates
 from mlops_infra.pod.serving.traffic import Ledger
 
@@ -60,11 +69,21 @@ class Endpoint:
     candidate: Candidate | None = None
     failed_release: FailedRelease | None = None
     """It is known for as long as its Job is kept, which is a day."""
+    sleep: SleepState = ""
+    """It is empty if the endpoint never sleeps."""
+    sleep_reason: str = ""
+    """Why it is still waking, or cannot be woken."""
+    shared_url: str = ""
+    """The URL for all of the team's language models, if it is one and that exists."""
+
+    @property
+    def readiness(self) -> str:
+        return self.sleep if self.sleep in ("asleep", "waking") else f"{self.ready}/{self.replicas}"
 
     @property
     def notices(self) -> list[str]:
         """What a person should know about it, apart from its replicas."""
-        notices = []
+        notices = [self.sleep_reason] if self.sleep_reason else []
         if held := self.candidate:
             notices.append(f"version {held.version} is held with {held.share}% of the requests")
         if self.probation and self.probation.reason:
@@ -84,12 +103,14 @@ class EndpointObjects:
     canaries: list[Json]
     ledger: Ledger | None
     failed_release: FailedRelease | None
+    router: Json | None
 
 
 def read_endpoints(session: Session, name: str = "") -> list[EndpointObjects]:
     """Returns those of all endpoints, or of the one with this name."""
     value = f"={name}" if name else ""
-    listed = in_background(lambda: session.items("deployments", f"{WATCHES}{value}"))
+    watched = f" in ({name},{ROUTER_LABELS[WATCHES]})" if name else ""
+    listed = in_background(lambda: session.items("deployments", f"{WATCHES}{watched}"))
     releases = in_background(lambda: own_jobs(session, f"{ENDPOINT}{value}"))
     by_endpoint = defaultdict[str, list[Json]](list)
     for deployment in session.items("deployments", f"{ENDPOINT}{value}"):
@@ -102,7 +123,8 @@ def read_endpoints(session: Session, name: str = "") -> list[EndpointObjects]:
             if deployment["metadata"]["name"].startswith("serve-"):
                 canaries = [other for other in deployments if other is not deployment]
                 ledger = ledger_of(watchers.get(endpoint))
-                found.append(EndpointObjects(deployment, canaries, ledger, failed.get(endpoint)))
+                router = watchers.get(ROUTER_LABELS[WATCHES])
+                found.append(EndpointObjects(deployment, canaries, ledger, failed.get(endpoint), router))
     return found
 
 
@@ -155,6 +177,15 @@ def remove(session: Session, name: str, say: Callable[[str], None], *, keep_keys
             session.api("DELETE", kind, labelSelector=selected, fieldSelector=f"metadata.name!=serve-{name}")
         else:
             session.api("DELETE", kind, labelSelector=selected)
+    _remove_unused_router(session)
+
+
+def _remove_unused_router(session: Session) -> None:
+    """Its keys stay for the next one. A release in progress may need it, and so may a rollback."""
+    kept = (template for one in session.items("deployments", ENDPOINT) for template in kept_templates(one))
+    if not any(map(needs_router, kept)) and all(run_of(job).has_ended for job in session.items("jobs", ENDPOINT)):
+        for kind in ("ingresses", "services", "deployments"):
+            session.api("DELETE", kind, labelSelector=f"{WATCHES}={ROUTER_LABELS[WATCHES]}")
 
 
 def releases_under_way(session: Session, name: str) -> list[Run]:
@@ -187,6 +218,7 @@ def endpoint_of(session: Session, objects: EndpointObjects) -> Endpoint:
     answering = [metadata["labels"][VERSION]]
     if candidate:
         answering.append(candidate.version)
+    shared_url = session.login.mlflow_url.replace("//mlflow.", f"//{shared_subdomain(session.namespace)}.", 1)
     return Endpoint(
         name=name,
         url=url_of(session, name),
@@ -198,8 +230,20 @@ def endpoint_of(session: Session, objects: EndpointObjects) -> Endpoint:
         traffic=last_hour(objects.ledger, answering) if objects.ledger else None,
         probation=describe_probation(deployment, objects.ledger),
         candidate=candidate,
+        sleep=sleep_state(deployment),
+        sleep_reason=_sleep_reason(objects),
+        shared_url=shared_url if objects.router and is_language_model(deployment["spec"]["template"]) else "",
         failed_release=objects.failed_release,
     )
+
+
+def _sleep_reason(objects: EndpointObjects) -> str:
+    if sleep_state(objects.deployment) not in ("asleep", "waking"):
+        return ""
+    if not (objects.router and objects.router["status"].get("readyReplicas")):
+        return "nothing can wake it, because the team's router is not ready"
+    waking = waking_of(objects.deployment)
+    return waking.reason if waking else ""
 
 
 def url_of(session: Session, name: str) -> str:

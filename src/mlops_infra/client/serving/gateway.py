@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Literal
 
 from mlops_infra.client.serving.gateway_filters import lua_source
 from mlops_infra.pod.contract.names import (
     ADMIN_SOCKET,
+    ENGINE_PATHS,
     GATEWAY_PORT,
     KEY_MAP,
+    LAST_USE,
     LOADED,
     LOG_SOCKET,
     REPLAY_HEADER,
@@ -17,6 +20,7 @@ from mlops_infra.pod.contract.names import (
     VERSION_HEADER,
 )
 from mlops_infra.pod.contract.order import Gateway
+from mlops_infra.pod.contract.sleep import probe_paths
 from mlops_infra.pod.serving import sample
 from mlops_infra.pod.serving.request_log import FORMAT
 
@@ -24,11 +28,6 @@ Program = Literal["model", "engine", "http", "grpc"]
 CONFIG_FILE, LUA_FILE = "haproxy.cfg", "limit.lua"
 MOST_MEBIBYTES = 100
 _TOO_LARGE = f"The request is larger than {MOST_MEBIBYTES} MiB."
-_PUBLIC_PATHS = (
-    "/v1/models /v1/chat/completions /v1/completions /v1/embeddings /v1/responses /v1/rerank /v2/rerank "
-    "/v1/messages /v1/messages/count_tokens /v1/audio/transcriptions /v1/audio/translations /health"
-)
-"""Those of a language model's engine. On the same port it can be paused, and be given other weights."""
 _CONNECTIONS = {
     # It keeps idle connections for longer than HAProxy does.
     "model": "http-reuse always",
@@ -121,15 +120,20 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     if program in ("http", "engine"):
         rules.append("filter lua.whole")
     if gateway.keys or program in ("model", "engine"):
-        rules += _preflight()
+        rules += preflight_rules()
     if gateway.keys:
         rules += _key_check(f"{gateway.files}/{KEY_MAP}", program)
     if program == "engine":
-        rules.append(f"acl is_public path {_PUBLIC_PATHS}")
-        not_found = _error(f"The paths are {_PUBLIC_PATHS}.", program)
+        rules.append(f"acl is_public path {ENGINE_PATHS}")
+        not_found = _error(f"The paths are {ENGINE_PATHS}.", program)
         rules.append(f"http-request return status 404 {not_found} if !is_public")
         # Only an engine's events are counted: those of another program may have any size.
         rules.append("http-request set-var(txn.tokens) int(0)")
+    if gateway.may_sleep:
+        # With other characters --health could be taken for configuration.
+        paths = probe_paths(gateway.health, is_engine=program == "engine")
+        probes = " ".join(path for path in paths if re.fullmatch(r"[\w/.:-]+", path, re.ASCII))
+        rules.append(f"http-request set-var({LAST_USE}) date if !{{ path {probes} }}")
     rules += [
         f"http-request del-header {REPLAY_HEADER}",
         f"acl is_too_large req.hdr_val(content-length) gt {MOST_MEBIBYTES * 2**20}",
@@ -161,12 +165,13 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     return "".join(("frontend callers\n", *(f"  {rule}\n" for rule in rules), "  default_backend program\n"))
 
 
-def _preflight() -> list[str]:
+def preflight_rules(condition: str = "") -> list[str]:
     """Returns the rules that answer a browser's preflight. It has no key, so the program must not see it.
 
     They do not allow credentials: a page has to know the key, and cannot use the password that the browser keeps.
     """
     is_preflight = "METH_OPTIONS { req.hdr(origin) -m found } { req.hdr(access-control-request-method) -m found }"
+    is_preflight += condition
     allowed = {
         "allow-origin": "*",
         "allow-methods": "%[req.fhdr(access-control-request-method)]",

@@ -54,7 +54,9 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving, run
     program = {name: fields[name] for name in (*_OF_RECIPE, *_OF_RESOURCES)}
     options = {name: value for name, value in asdict(serving).items() if name not in _OF_THE_RELEASE}
     if not serving.recording:
-        del options["recording"]  # Stored digests lack it.
+        del options["recording"]  # Stored digests lack these two.
+    if not serving.sleep_after:
+        del options["sleep_after"]
     packages = sorted(serving.options.get("packages", ()))
     if day := serving.options.get("as_of"):
         program["as_of"] = day

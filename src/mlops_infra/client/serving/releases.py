@@ -21,6 +21,7 @@ from mlops_infra.client.runs.prepare import submission_of_tree
 from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.runs.schedules import find_schedule
 from mlops_infra.client.runs.submit import Submission
+from mlops_infra.client.serving.borrowing import USE_REPLACE, refuse_borrowing
 from mlops_infra.client.serving.checks import read_checks
 from mlops_infra.client.serving.endpoint_keys import Keys
 from mlops_infra.client.serving.endpoints import NAME, refuse_old_gateway, releases_under_way, url_of
@@ -39,12 +40,11 @@ from mlops_infra.client.serving.language_models import (
 from mlops_infra.client.serving.model_files import model_files, name_in
 from mlops_infra.client.serving.model_names import with_names
 from mlops_infra.client.serving.rollback import why_not_automatically
+from mlops_infra.client.serving.router_object import start_router
 from mlops_infra.client.serving.served_model import MODEL_PORT, model_recipe
 from mlops_infra.client.serving.serving_objects import Serving, Version, recording_of, rollout_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.kube.objects import quantity
-from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
 from mlops_infra.pod.contract.endpoints import ENDPOINT, knows_replay, records_folder
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
@@ -52,6 +52,7 @@ from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS, STRICT_SINCE
 from mlops_infra.pod.contract.names import CHECKS, ENDPOINT_KEY
 from mlops_infra.pod.contract.order import USUAL_SHARE, Rollout
 from mlops_infra.pod.contract.programs_release import has_older_programs
+from mlops_infra.pod.contract.sleep import ALL_MODELS
 from mlops_infra.pod.contract.team_values import OF_TEAM
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving.switching import ROUTING
@@ -60,7 +61,6 @@ _LONGEST_EXAMPLE = 2000
 _HAS_SESSIONS = re.compile(rb"(?m)^\s*(?:import|from) +(gradio|streamlit|chainlit|nicegui)\b")
 """The imports of a page whose requests all have to reach one replica."""
 _ACCOUNT_OF_REPLICAS = "default"
-_USE_REPLACE = "Add --replace, which stops the old version first"
 
 
 def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) -> None:
@@ -183,7 +183,7 @@ class NewVersion:
         self.submission.refuse_impossible(template, self.serving.replicas, own_pod)
         if running and not self.serving.replaces:
             self._refuse_coexistence(template, running, own_pod)
-        self._refuse_borrowing(running)
+        refuse_borrowing(self.submission, self.serving, running)
         self.submission.draft(rollout)
         return rollout
 
@@ -193,6 +193,8 @@ class NewVersion:
         if earlier := submission.started_before():
             return earlier
         self.plan()
+        if self.serving.sleep_after or self.serving.program == "engine":
+            start_router(session)
         if self.serving.options.get("image"):
             submission.pin_image(_ACCOUNT_OF_REPLICAS)
         if self.serving.program == "model":
@@ -302,36 +304,13 @@ class NewVersion:
         was_grpc = "GRPC" in running["spec"]["template"]["metadata"]["annotations"].get(ROUTING, "")
         if was_grpc != (self.serving.program == "grpc"):
             brief = "Only one of the two versions has --grpc, so they cannot share the requests"
-            raise InfraError(brief, remedy=f"{_USE_REPLACE}, or choose another --name.")
+            raise InfraError(brief, remedy=f"{USE_REPLACE}, or choose another --name.")
         try:
             refuse_without_room(template, self.serving.replicas + 1, self.submission.nodes, {})
             self.submission.refuse_impossible(template, self.serving.replicas, own_pod, running["spec"]["template"])
         except InfraError as error:
             cause = "A new version starts before the old one ends."
-            raise InfraError(error.brief, cause=cause, remedy=f"{_USE_REPLACE}, or use fewer --replicas.") from None
-
-    def _refuse_borrowing(self, running: Json | None) -> None:
-        """Raises InfraError if the replicas, and one more during a release, exceed the team's guaranteed GPUs."""
-        new_gpus, resource = self.submission.recipe.gpus, self.submission.gpus.resource
-        if not new_gpus:
-            return
-        quota, key = self.submission.session.api("GET", "resourcequotas/guaranteed-gpus"), f"requests.{resource}"
-        if not quota or key not in quota["status"].get("used", {}):
-            return
-        guaranteed, served = (int(quantity(quota["status"][part][key])) for part in ("hard", "used"))
-        served = max(served - _gpus_being_freed(self.submission.session, resource), 0)
-        old_gpus = int(Pod(running["spec"]["template"]).requests(resource)) if running else 0
-        old_replicas = running["status"].get("replicas", 0) if running else 0
-        needed, left = new_gpus * self.serving.replicas, max(guaranteed - served + old_gpus * old_replicas, 0)
-        cause = "Served models never borrow GPUs."
-        remedy = "Use fewer --replicas, or first stop another endpoint: mlops stop NAME"
-        if needed <= left and not self.serving.replaces:
-            # The first new replica starts beside all old ones, and the last beside one.
-            needed = max(old_gpus * old_replicas + new_gpus, new_gpus * old_replicas + old_gpus)
-            cause, remedy = f"{cause} A new version starts before the old one ends.", f"{_USE_REPLACE}."
-        if needed > left:
-            brief = f"This needs {needed} of the team's {guaranteed} guaranteed GPUs, and its other models leave {left}"
-            raise InfraError(brief, cause=cause, remedy=remedy)
+            raise InfraError(error.brief, cause=cause, remedy=f"{USE_REPLACE}, or use fewer --replicas.") from None
 
 
 def _check_takes_effect(session: Session, name: str, endpoint: EndpointOptions) -> None:
@@ -350,13 +329,6 @@ def _checks(file: str, folder: Path, words: Sequence[str], serving: Serving) -> 
     if not file:
         return {}
     return {CHECKS: read_checks(file, folder, serving.name, "engine" if is_language_model(words) else serving.program)}
-
-
-def _gpus_being_freed(session: Session, resource: str) -> int:
-    """Returns the GPUs of replicas that are ending, as after `mlops stop`. The quota still counts them."""
-    pods = [pod for pod in session.items("pods", ENDPOINT) if "deletionTimestamp" in pod["metadata"]]
-    running = [pod for pod in pods if pod["status"].get("phase") not in ("Succeeded", "Failed")]
-    return sum(int(Pod(pod).requests(resource)) for pod in running)
 
 
 def _running(session: Session, name: str) -> Json | None:
@@ -386,6 +358,8 @@ def _host_name(given: str, words: Sequence[str]) -> str:
     if not NAME.fullmatch(name):
         remedy = "Give --name up to 50 of a-z, 0-9 and `-`."
         raise UsageError(f"`{given or model}` cannot begin a host name", remedy=remedy)
+    if name == ALL_MODELS:
+        raise UsageError(f"{name} is the name of the URL for all language models", remedy="Choose another --name.")
     return name
 
 
@@ -407,6 +381,7 @@ def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Op
         trial=seconds_of(endpoint.value("canary"), "--canary"),
         start_timeout=seconds_of(endpoint.value("start_timeout"), "--start-timeout"),
         hang_timeout=seconds_of(endpoint.value("hang_timeout"), "--hang-timeout"),
+        sleep_after=endpoint.idle_seconds,
         replaces=endpoint.replace,
         allows_slower=endpoint.allow_slower,
         allows_different=endpoint.allow_different,

@@ -11,6 +11,7 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.schedules import store_programs
 from mlops_infra.client.serving.endpoints import deployment_named, releases_under_way
 from mlops_infra.client.serving.renewed_template import renewed_template
+from mlops_infra.client.serving.router_object import start_router
 from mlops_infra.client.serving.watcher_object import watcher_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
@@ -18,6 +19,7 @@ from mlops_infra.pod.common.api import unchanged_since
 from mlops_infra.pod.contract.endpoints import RECREATE, ROLLING, is_rolled_out, why_unscheduled
 from mlops_infra.pod.contract.jobs import conditions, is_leaving
 from mlops_infra.pod.contract.programs_release import RENEWING, has_older_programs, is_endpoint_outdated
+from mlops_infra.pod.contract.sleep import needs_router
 from mlops_infra.pod.serving.replicas import ready_among, why_broken
 from mlops_infra.pod.serving.switching import annotating, start_watcher, version_of
 
@@ -51,6 +53,8 @@ def renew_endpoint(session: Session, name: str, say: Callable[[str], None], *, r
         raise InfraError(f"{others[0].person} is releasing {name}", remedy=f"Wait for it: mlops logs -f {others[0].id}")
     store_programs(session)
     start_watcher(session.api, watcher_of(name, session.settings, has_records=False))
+    if needs_router(new):
+        start_router(session)
     if replaces:
         say(f"{name} will not answer between the end of its replicas and the start of the new ones")
     steps = [*_change(deployment, new, replaces=replaces), annotating(_BEFORE, json.dumps(old))]

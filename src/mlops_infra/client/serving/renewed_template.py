@@ -27,6 +27,7 @@ from mlops_infra.pod.contract.names import KEY_MAP
 from mlops_infra.pod.contract.order import Gpus
 from mlops_infra.pod.contract.programs_release import has_older_programs
 from mlops_infra.pod.contract.recipe import Recipe
+from mlops_infra.pod.contract.sleep import sleep_after
 from mlops_infra.pod.jobs.folder_mounts import mounted_folders
 from mlops_infra.pod.jobs.objects import model_server, own_program
 from mlops_infra.pod.serving.switching import STORED, version_of
@@ -125,6 +126,7 @@ def _serving(session: Session, deployment: Json) -> Serving:
         allows_slower=False,
         options=options,
         recording=recording_of(options),
+        sleep_after=sleep_after(template),
         has_engine_metrics=told.get("has_engine_metrics", False),
     )
 

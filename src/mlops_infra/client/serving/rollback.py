@@ -64,7 +64,7 @@ def roll_back(
     deployment = deployment_named(session, name)
     if version_of(present := deployment["spec"]["template"]) != target:
         template = _template_of(deployment, target)
-        if replaces := exclude_each_other(present, template):
+        if replaces := exclude_each_other(present, template) and deployment["spec"]["replicas"] > 0:
             say(f"{name} will not answer between this version's end and the earlier one's start")
         steps = switch(template, present, replaces=replaces)
         if (previous := previous_of(deployment)) and version_of(previous) != target:

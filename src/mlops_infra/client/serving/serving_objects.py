@@ -32,6 +32,7 @@ from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT, OWN_LOGIN
 from mlops_infra.pod.contract.order import USUAL_SHARE, Gateway, Gpus, Rollout
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.settings import Settings
+from mlops_infra.pod.contract.sleep import SLEEP_AFTER
 from mlops_infra.pod.jobs.folder_mounts import add_folders_to_replica
 from mlops_infra.pod.jobs.objects import (
     container,
@@ -60,7 +61,7 @@ _ANNOTATIONS = {
     "proxy-body-size": f"{gateway.MOST_MEBIBYTES}m",
 }
 _STICKY = {"affinity": "cookie", "affinity-mode": "persistent", "session-cookie-name": "mlops_replica"}
-_GATEWAY_FILES, _SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/mlops/keys"
+GATEWAY_FILES, SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/mlops/keys"
 _PERMIT = "/etc/mlops/permit"
 
 
@@ -106,6 +107,7 @@ class Serving:
     holds: bool = False
     recording: Recording | None = None
     hang_timeout: int = LONGEST_WAIT
+    sleep_after: int = 0
     usual_cpus: float = 0.25
     """What a replica reserves without --cpus."""
     usual_memory: str = "512Mi"
@@ -187,7 +189,7 @@ def _by_kind(objects: list[Json]) -> dict[str, Json]:
     return {plural(resource["kind"]): resource for resource in objects}
 
 
-def _served(version: Version, name: str, replicas: int, more_annotations: dict[str, str]) -> list[Json]:
+def _served(version: Version, name: str, replicas: int, more: dict[str, str]) -> list[Json]:
     """Returns a Deployment with its Service and its Ingress."""
     serving, settings = version.serving, version.settings
     own, selected = {ENDPOINT: serving.name}, {"app.kubernetes.io/name": name}
@@ -201,14 +203,19 @@ def _served(version: Version, name: str, replicas: int, more_annotations: dict[s
         "progressDeadlineSeconds": serving.start_timeout + LONGEST_WAIT,
     }
     host = f"{subdomain(serving.name, settings.team)}.{settings.domain}"
+    return [manifest("Deployment", name, own, spec=spec), *published(name, own, selected, host, serving.routing | more)]
+
+
+def published(name: str, own: dict[str, str], selected: dict[str, str], host: str, more: dict[str, str]) -> list[Json]:
+    """Returns the Service and the Ingress for the gateways in the selected pods. `more` are annotations."""
     path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": name, "port": {"name": "http"}}}}
     routes = {"tls": [{"hosts": [host]}], "rules": [{"host": host, "http": {"paths": [path]}}]}
     ingress = manifest("Ingress", name, own, spec={"ingressClassName": "nginx", **routes})
-    annotations = _ANNOTATIONS | serving.routing | more_annotations
+    annotations = _ANNOTATIONS | more
     ingress["metadata"]["annotations"] = {f"{NGINX}{key}": value for key, value in annotations.items()}
     ports = [{"name": "http", "port": 80, "targetPort": GATEWAY_PORT}]
     service = manifest("Service", name, own, spec={"selector": selected, "ports": ports})
-    return [manifest("Deployment", name, own, spec=spec), service, ingress]
+    return [service, ingress]
 
 
 def _template(version: Version, labels: dict[str, str]) -> Json:
@@ -218,8 +225,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         version=version.id,
         port=serving.port,
         health=serving.health,
-        files=_GATEWAY_FILES,
-        sockets=_SOCKETS,
+        files=GATEWAY_FILES,
+        sockets=SOCKETS,
         keys="" if serving.is_public else _KEYS,
         permit=f"{_PERMIT}/digest",
         watcher_permit=f"{_PERMIT}/watcher",
@@ -231,8 +238,9 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         model_path=serving.model_path,
         is_model_server=serving.program == "model",
         hang_timeout=serving.hang_timeout,
+        may_sleep=bool(serving.sleep_after),
     )
-    containers = [_program(version), _proxy(version), _helper(version, told)]
+    containers = [_program(version), proxy_container(version.settings), _helper(version, told)]
     for server in containers:
         # No container gets its signal before the requests under way are answered.
         server["lifecycle"] = {"preStop": {"httpGet": {"path": "/drained", "port": METRICS_PORT}}}
@@ -248,8 +256,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
     leave_lost_nodes_early(spec)
     if version.settings.endpoint_priority:
         spec["priorityClassName"] = version.settings.endpoint_priority
-    spec["volumes"].append(_volume_of_annotations("gateway", {name: f"mlops/{name}" for name in files}))
-    spec["volumes"].append(_volume_of_annotations(PERMIT_VOLUME, {"digest": PERMIT, "watcher": WATCHER_PERMIT}))
+    spec["volumes"].append(volume_of_annotations("gateway", {name: f"mlops/{name}" for name in files}))
+    spec["volumes"].append(volume_of_annotations(PERMIT_VOLUME, {"digest": PERMIT, "watcher": WATCHER_PERMIT}))
     spec["volumes"].append({"name": "sockets", "emptyDir": {"medium": "Memory"}})
     if told.keys:
         spec["volumes"].append({"name": "keys", "secret": {"secretName": f"serve-{serving.name}"}})
@@ -268,10 +276,12 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
     }
     if serving.recording:
         template["metadata"]["annotations"][RECORD_DAYS] = str(serving.recording.days)
+    if serving.sleep_after:
+        template["metadata"]["annotations"][SLEEP_AFTER] = str(serving.sleep_after)
     return template
 
 
-def _volume_of_annotations(name: str, by_file: dict[str, str]) -> Json:
+def volume_of_annotations(name: str, by_file: dict[str, str]) -> Json:
     items = [
         {"path": file, "fieldRef": {"fieldPath": f"metadata.annotations['{annotation}']"}}
         for file, annotation in by_file.items()
@@ -316,16 +326,16 @@ def _program(version: Version) -> Json:
     return program
 
 
-def _proxy(version: Version) -> Json:
-    command = ["haproxy", "-db", "-f", f"{_GATEWAY_FILES}/{gateway.CONFIG_FILE}"]
-    proxy = container("gateway", gateway_image(version.settings), command, {})
+def proxy_container(settings: Settings) -> Json:
+    command = ["haproxy", "-db", "-f", f"{GATEWAY_FILES}/{gateway.CONFIG_FILE}"]
+    proxy = container("gateway", gateway_image(settings), command, {})
     proxy["env"], proxy["resources"] = [], {"requests": {"cpu": "40m", "memory": "32Mi"}}
     proxy["volumeMounts"] = [
-        {"name": "gateway", "mountPath": _GATEWAY_FILES},
-        {"name": "sockets", "mountPath": _SOCKETS},
+        {"name": "gateway", "mountPath": GATEWAY_FILES},
+        {"name": "sockets", "mountPath": SOCKETS},
     ]
     # The image starts in a folder of its own user.
-    proxy["workingDir"] = _SOCKETS
+    proxy["workingDir"] = SOCKETS
     proxy["terminationMessagePolicy"] = "FallbackToLogsOnError"
     return proxy
 
@@ -334,12 +344,14 @@ def _helper(version: Version, told: Gateway) -> Json:
     command = own_program("gateway_helper", told.to_json())
     helper = container("helper", _own_image(version), command, {}, POD="metadata.name")
     helper["resources"] = {"requests": {"cpu": "10m", "memory": "32Mi"}}
-    helper["volumeMounts"].append({"name": "sockets", "mountPath": _SOCKETS})
+    helper["volumeMounts"].append({"name": "sockets", "mountPath": SOCKETS})
     helper["volumeMounts"].append({"name": PERMIT_VOLUME, "mountPath": _PERMIT})
     if told.keys:
         helper["volumeMounts"].append({"name": "keys", "mountPath": _KEYS})
     ready = {"path": "/ready", "port": METRICS_PORT}
-    helper["readinessProbe"] = {"httpGet": ready, "periodSeconds": 2, "timeoutSeconds": 5}
+    # Callers wait for a replica that wakes.
+    period = 1 if told.may_sleep else 2
+    helper["readinessProbe"] = {"httpGet": ready, "periodSeconds": period, "timeoutSeconds": 5}
     return helper
 
 

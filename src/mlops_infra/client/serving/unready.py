@@ -19,7 +19,7 @@ def unready_reasons(session: Session, endpoints: Sequence[Endpoint]) -> dict[str
     """Returns by endpoint why one of its replicas is not ready."""
     found = {}
     for endpoint in endpoints:
-        if endpoint.ready >= endpoint.replicas:
+        if endpoint.ready >= endpoint.replicas or endpoint.sleep == "waking":
             continue
         for pod in session.items("pods", f"app.kubernetes.io/name=serve-{endpoint.name}"):
             if not (is_leaving(pod) or has_ended(pod) or "Ready" in conditions(pod)):

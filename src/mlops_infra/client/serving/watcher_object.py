@@ -22,7 +22,7 @@ def watcher_of(endpoint: str, settings: Settings, *, has_records: bool) -> Json:
     return deployment
 
 
-def watching_deployment(name: str, watched: str, program: Json, settings: Settings) -> Json:
+def watching_deployment(name: str, watched: str, program: Json, settings: Settings, *others: Json) -> Json:
     """Returns the Deployment of one small pod with the rights of a release, which is ready while it has metrics."""
     labels = {WATCHES: watched}
     program["resources"] = {"requests": {"cpu": "5m", "memory": "32Mi"}}
@@ -31,7 +31,7 @@ def watching_deployment(name: str, watched: str, program: Json, settings: Settin
         "periodSeconds": 3,
         "timeoutSeconds": 5,
     }
-    template = pod(labels, [program], has_gpus=False)
+    template = pod(labels, [program, *others], has_gpus=False)
     template["metadata"]["annotations"] = {"prometheus.io/scrape": "true", "prometheus.io/port": str(METRICS_PORT)}
     template["spec"] |= {"serviceAccountName": RELEASE_ACCOUNT, "terminationGracePeriodSeconds": 5}
     if settings.endpoint_priority:

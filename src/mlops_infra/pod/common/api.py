@@ -16,7 +16,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.connections import StatusError
 from mlops_infra.pod.common.web import Server, address, ignoring
 
-_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+ACCOUNT_FOLDER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ONLY_METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
 GROUPS = {
     "jobs": "batch/v1",
@@ -61,12 +61,12 @@ def url_in_cluster() -> str:
 
 
 def account_ca_file() -> str:
-    return str(_ACCOUNT / "ca.crt")
+    return str(ACCOUNT_FOLDER / "ca.crt")
 
 
 def account_authorization() -> str:
     """Returns the header with the pod's token. It is read for each request, because the kubelet renews it."""
-    return f"Bearer {(_ACCOUNT / 'token').read_text('ascii')}"
+    return f"Bearer {(ACCOUNT_FOLDER / 'token').read_text('ascii')}"
 
 
 class Api:

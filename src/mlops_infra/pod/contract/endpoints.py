@@ -49,7 +49,7 @@ def is_recreating(deployment: Json) -> bool:
 def is_rolled_out(deployment: Json) -> bool:
     status, wanted = deployment["status"], deployment["spec"]["replicas"]
     is_seen = status.get("observedGeneration") == deployment["metadata"]["generation"]
-    return is_seen and all(status.get(key) == wanted for key in ("replicas", "updatedReplicas", "availableReplicas"))
+    return is_seen and all(status.get(key, 0) == wanted for key in ("replicas", "updatedReplicas", "availableReplicas"))
 
 
 LONGEST_WAIT = 600

@@ -53,6 +53,13 @@ REPLAY_HEADER = "mlops-replay"
 """It tells the program that a request is a replay, and comes from no caller."""
 VERSION_HEADER = "mlops-version"
 REQUEST_ID_HEADER = "mlops-request-id"
+ENGINE_PATHS = (
+    "/v1/models /v1/chat/completions /v1/completions /v1/embeddings /v1/responses /v1/rerank /v2/rerank "
+    "/v1/messages /v1/messages/count_tokens /v1/audio/transcriptions /v1/audio/translations /health"
+)
+"""Those that callers reach of a language model's engine. On the same port it can be paused, and get other weights."""
+LAST_USE = "proc.used"
+"""The gateway's variable with the time of the last request that was no probe."""
 BATCH_HINT = "with --batch"
 """How the line in a replica's log begins that a release passes on."""
 

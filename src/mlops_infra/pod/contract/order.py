@@ -145,6 +145,7 @@ class Gateway(_OfOneRelease):
     model_path: str = ""
     """The `model` and the path of an engine's first request."""
     is_model_server: bool = False
+    may_sleep: bool = False
     hang_timeout: int = 600
     """The seconds after which a program that makes no progress, or is not ready any more, is restarted."""
 

@@ -82,7 +82,7 @@ def plural(kind: str) -> str:
 
 @cache
 def _programs() -> Programs:
-    names = ("agent", "endpoint_watcher", "fetch", "gateway_helper", "model_server", "notifier", "starter")
+    names = ("agent", "endpoint_watcher", "fetch", "gateway_helper", "model_server", "notifier", "router", "starter")
     return Programs(*(f"mlops_infra.pod.{name}" for name in names))
 
 

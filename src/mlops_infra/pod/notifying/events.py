@@ -12,6 +12,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.contract.jobs import ID, STARTS, WAS_STOPPED, exit_code_of
 from mlops_infra.pod.contract.order import Result
+from mlops_infra.pod.contract.sleep import sleep_state
 from mlops_infra.pod.jobs.schedule import HAS_STARTED, run_id_of
 from mlops_infra.pod.serving.probation import probation_of
 from mlops_infra.pod.serving.rejections import rejections_of
@@ -92,7 +93,7 @@ def failed_probations(deployments: Sequence[Json]) -> Iterator[Event]:
             yield Event("probation-failed", name, probation.version, text, probation.why, "mlops ps")
 
 
-def unready_endpoints(releases: Sequence[Json], deployments: Sequence[Json]) -> set[str]:
+def unready_endpoints(releases: Sequence[Json], deployments: Sequence[Json], router: Json | None) -> set[str]:
     """Returns those without a ready replica. If a release is starting its version there, its result tells."""
     unfinished = {job["metadata"]["labels"][ID] for job in releases if exit_code_of(job) is None}
     starting = {
@@ -100,5 +101,11 @@ def unready_endpoints(releases: Sequence[Json], deployments: Sequence[Json]) -> 
         for deployment in deployments
         if version_of(deployment["spec"]["template"]) in unfinished
     }
-    unready = [one for one in deployments if one["spec"]["replicas"] and not one["status"].get("readyReplicas")]
+    unready = [one for one in deployments if not answers(one, router) and (one["spec"]["replicas"] or sleep_state(one))]
     return {deployment["metadata"]["labels"][ENDPOINT] for deployment in unready} - starting
+
+
+def answers(deployment: Json, router: Json | None) -> bool:
+    """Whether an endpoint has a ready replica, or sleeps behind a router that can wake it."""
+    answering = router if sleep_state(deployment) in ("asleep", "waking") else deployment
+    return bool(answering and answering["status"].get("readyReplicas"))

@@ -37,6 +37,13 @@ def prefer_nodes(template: Json, nodes: Collection[str]) -> None:
         preferences.append({"weight": 100, "preference": term})
 
 
+def prefer_only(template: Json, nodes: Collection[str]) -> None:
+    """Like `prefer_nodes`, but in place of the nodes that it has preferred so far."""
+    affinity = template["spec"]["affinity"].setdefault("nodeAffinity", {})
+    affinity[_PREFERRED] = [term for term in affinity.get(_PREFERRED, ()) if "matchFields" not in term["preference"]]
+    prefer_nodes(template, nodes)
+
+
 def has_fetched(pod: Json) -> bool:
     """Whether the kubelet has tried to start each container. That fails in an image without `sleep`."""
     statuses = pod["status"].get("containerStatuses", ())

@@ -22,6 +22,7 @@ from mlops_infra.pod.contract.endpoints import is_rolled_out
 from mlops_infra.pod.contract.jobs import exit_code_of
 from mlops_infra.pod.contract.names import BATCH_HINT
 from mlops_infra.pod.contract.order import Rollout
+from mlops_infra.pod.contract.sleep import sleep_state
 from mlops_infra.pod.install.installation import Installed
 from mlops_infra.pod.serving.archives import COMPILED, pack
 from mlops_infra.pod.serving.content import CONTENT, DATA, Content, digest_of_values, withdrawing, withdrawn_from
@@ -48,6 +49,7 @@ from mlops_infra.pod.serving.switching import (
     template_in,
     version_of,
 )
+from mlops_infra.pod.serving.wake import wake_served
 from mlops_infra.pod.serving.watch import Watch
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
@@ -143,7 +145,7 @@ class Release:
         own = Content.of(self.template)
         served = Content.of(running["spec"]["template"])
         if own.whole == served.whole:
-            if self.rollout.repeats == served.version or not self._is_intact(running["spec"]["template"]):
+            if self.rollout.repeats == served.version or not self._is_intact(running):
                 return True
             self.log.say(
                 f"nothing has changed: this is served already, as version {served.version}. "
@@ -166,8 +168,10 @@ class Release:
             own = Rejection(Content.of(self.template).withdrawn_for(Content.of(served)), error.why, error.excuse)
             self.job.api("PATCH", self.path, [remembering([*rejections_of(deployment), own])])
 
-    def _is_intact(self, template: Json) -> bool:
-        answers = ready_among(Replicas(self.job.api, self.name, version_of(template)).new()) > 0
+    def _is_intact(self, deployment: Json) -> bool:
+        template = deployment["spec"]["template"]
+        ready = ready_among(Replicas(self.job.api, self.name, version_of(template)).new())
+        answers = ready > 0 or sleep_state(deployment) == "asleep"
         has_objects = all(self.job.api("GET", f"{kind}/{self.name}") for kind in self.serving)
         return answers and has_objects and not is_held_back(self.job.api, self.name) and self._is_stored(template)
 
@@ -191,6 +195,7 @@ class Release:
             self.log.say(f"starting the first version, which may take {self.rollout.start_timeout} s (--start-timeout)")
             self._start_first_version()
         elif not self._has_this_version(running):
+            running = wake_served(self.job, self.replicas, self.rollout.start_timeout, self.log.say)
             if self.rollout.replaces:
                 self._store_packages()
                 self._prefetch()

@@ -8,6 +8,7 @@ from typing import Any
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.endpoints import PREVIOUS, RECREATE, ROLLING, THIRD, is_recreating
+from mlops_infra.pod.contract.sleep import sleep_after
 
 VERSION = "mlops/version"
 """The label of a version's pods."""
@@ -91,7 +92,8 @@ def rescale(api: Callable[..., Any], deployment: Json) -> None:
         api("PATCH", f"horizontalpodautoscalers/{name}", {"spec": scale})
         present = deployment["spec"]["replicas"]
         wanted = min(max(present, scale["minReplicas"]), scale["maxReplicas"])
-        if wanted != present:
+        # Only the router wakes it, because that waits for the runs.
+        if wanted != present and (present or not sleep_after(deployment["spec"]["template"])):
             api("PATCH", f"deployments/{name}", {"spec": {"replicas": wanted}})
 
 

@@ -11,12 +11,21 @@ groups:
             and on (namespace, deployment) label_replace(
               kube_horizontalpodautoscaler_spec_min_replicas, "deployment", "$1", "horizontalpodautoscaler", "(.+)"),
             "endpoint", "$1", "deployment", "serve-(.+)"))
+          unless on (namespace, endpoint) mlops_endpoint_waking
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "The endpoint {{ $labels.endpoint }} is down"
           description: "It has had no ready replica for two minutes, so all its requests fail."
           runbook: "`mlops logs {{ $labels.endpoint }}` shows its output; `kubectl -n {{ $labels.namespace }} describe pods -l mlops/endpoint={{ $labels.endpoint }}` shows why a replica waits."
+      - alert: MlRouterDown
+        expr: max by (namespace) (kube_deployment_status_replicas_available{deployment="mlops-router"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The router of {{ $labels.namespace }} is down"
+          description: "Sleeping endpoints cannot wake, and the URL for all language models does not answer."
+          runbook: "`kubectl -n {{ $labels.namespace }} describe pods -l mlops/watches=ROUTER` shows why its pod waits."
       - alert: MlEndpointFails
         # 499 is a request whose caller has given up. One that hangs has no status yet.
         # A long answer of a language model does not hang while its engine generates tokens.

@@ -35,11 +35,17 @@ function releases({ runs, failed_releases }, endpoints) {
 function panel(endpoint) {
   let tone = "good";
   if (endpoint.ready < endpoint.replicas) tone = endpoint.ready ? "warn" : "bad";
+  let readiness = `${endpoint.ready} of ${endpoint.replicas} ready`;
+  if (["asleep", "waking"].includes(endpoint.sleep)) {
+    tone = "info";
+    readiness = endpoint.sleep;
+  }
   const versions = endpoint.versions.map(({ id, serves }, index) =>
     h("li", h("span.muted", KEPT[index]), runLink(id), h("span.command", { title: serves }, serves)));
   return h("section.panel.endpoint", { "aria-label": endpoint.name, "data-key": endpoint.name },
-    h("header", h("h2", endpoint.name), h("span.badge", { class: tone }, `${endpoint.ready} of ${endpoint.replicas} ready`),
+    h("header", h("h2", endpoint.name), h("span.badge", { class: tone }, readiness),
       h("span.url.mono", endpoint.url)),
+    endpoint.shared_url && h("p.muted", "Also at ", h("span.mono", `${endpoint.shared_url}/v1`)),
     endpoint.reason && notice("warn", null, endpoint.reason),
     endpoint.notices.map((text) => endpointNotice(endpoint, text)),
     endpoint.is_outdated && notice("info", null, `It runs the programs of an older release: \`mlops renew ${endpoint.name}\``),
