@@ -39,6 +39,8 @@ versions:                         # reference
   fluentd: "1.18"
   cloudnative_pg: "1.30.2"
   distribution: "3.1.2"
+  vllm: "0.33.0"
+  llama_cpp: "b9445"
 
 # SSH connections to the hosts. Single hosts can have other settings in their own `ssh:`.
 ssh:

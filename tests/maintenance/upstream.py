@@ -29,10 +29,10 @@ from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.upstream import docker_repository, kubernetes_repository
 from mlops_infra.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.mirror.versions import MirrorPlan
-from mlops_infra.model.releases.addons import pinned_digests
+from mlops_infra.model.releases.addons import engine_images, pinned_digests
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
-from mlops_infra.model.sections.versions import tested_with
+from mlops_infra.model.sections.versions import Versions, tested_with
 from mlops_infra.phases.host.distribution import SUPPORTED, oldest_containerd
 from mlops_infra.phases.kubeadm.releases import pause_image
 from mlops_infra.render.catalogue import Artifact
@@ -61,6 +61,7 @@ def kubernetes_versions() -> tuple[str, ...]:
 def check(homes: Homes) -> Iterator[Checked]:
     """The whole catalogue. One source that fails does not keep the others from being checked."""
     images = [f"{image}@{pinned_digests()[image]}" if image in pinned_digests() else image for image in all_images()]
+    images += engine_images(Versions()).values()
     for version in kubernetes_versions():
         wanted = [
             *((name, version) for name in ("kubelet", "kubeadm", "kubectl")),

@@ -20,7 +20,7 @@ from mlops_infra.model.load import Loaded, load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.model.omitted import earlier_defaults
 from mlops_infra.model.releases.addons import supported_addons
-from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.releases.data import minor_of, parse_build, parse_version, releases
 from mlops_infra.model.sections.ranges import Range
 from reference_platform import pinned
 
@@ -356,7 +356,7 @@ def test_release_data_is_sorted_and_complete() -> None:
     assert all(minor_of(m.last) == m.name for t in (table.kubernetes, table.containerd) for m in t.values())
     assert table.companions["1.31.4"].etcd == "3.5.15-0"
     assert (table.companions["1.31.4"].coredns, table.companions["1.31.4"].pause) == ("v1.11.3", "3.10")
-    assert all(parse_version(v) for f in table.fixes for v in f.fixed)
+    assert all(parse_version(v) or parse_build(v) for f in table.fixes for v in f.fixed)
 
 
 @pytest.mark.parametrize("password", ["geheim-123", {"value": "geheim-123"}, 8675309, {"value": 8675309}])

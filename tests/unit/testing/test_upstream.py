@@ -12,7 +12,7 @@ from mlops_infra.mirror import upstream as sources
 from mlops_infra.mirror.apt_repository import SigningKey
 from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.homes import Homes
-from mlops_infra.model.releases.addons import pinned_digests
+from mlops_infra.model.releases.addons import engine_images, pinned_digests
 from mlops_infra.model.releases.data import etcd_image, releases
 from mlops_infra.model.sections import versions
 from mlops_infra.render.catalogue import Artifact
@@ -21,6 +21,7 @@ from pinned import all_images
 pytestmark = pytest.mark.tools
 
 VERSION = "1.37.3"
+ENGINES = engine_images(versions.Versions()).values()
 CONTAINERD = versions.tested_with(VERSION)["containerd"]
 KUBEADM = b"#!/bin/sh\nprintf 'registry.k8s.io/%s\\n' coredns/coredns:v1.14.9 pause:3.10.2 etcd:3.7.0-0\n"
 KUBERNETES = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy")
@@ -58,7 +59,9 @@ def site(key, tmp_path, monkeypatch):
         made.files["/files.test/a.yaml"] = b"a"
         names = [f"registry.k8s.io/{name}" for name in ("coredns/coredns:v1.14.9", "pause:3.10.2")]
         names += [etcd_image(VERSION), *(f"registry.k8s.io/{name}:v{VERSION}" for name in KUBERNETES)]
-        for image in map(ImageName.of, (*names, *(f"{one}@{pinned_digests().get(one, '')}" for one in all_images()))):
+        for image in map(
+            ImageName.of, (*names, *ENGINES, *(f"{one}@{pinned_digests().get(one, '')}" for one in all_images()))
+        ):
             path = f"{origin_of(image.registry).removeprefix('https://')}/{image.repository}"
             made.images.setdefault(path, []).extend(filter(None, (image.tag, image.digest)))
         yield made
@@ -77,7 +80,10 @@ def test_the_default_the_release_of_init_and_each_one_between_are_checked():
 
 
 def test_a_complete_catalogue_passes_without_a_pull(site, capsys):
-    assert run(site, capsys) == (0, [f"{len(all_images()) + 14} found, 0 missing, 0 could not be checked"])
+    assert run(site, capsys) == (
+        0,
+        [f"{len(all_images()) + len(ENGINES) + 14} found, 0 missing, 0 could not be checked"],
+    )
     assert {method for method, path, _ in site.asked if "/manifests/" in path} == {"HEAD"}
 
 

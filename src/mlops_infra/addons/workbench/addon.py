@@ -21,7 +21,7 @@ from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Probe, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.eviction import reserve_variables
 from mlops_infra.model.references import referenced_text
-from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.model.releases.addons import addon_images, engine_images
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.access import OPERATOR, VIEWER, hides_teams, team_role
@@ -181,6 +181,7 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
         images, claims = addon_images(self.name, cluster.versions), {TOOLS_CLAIM: "/opt/mlops"}
+        engines = engine_images(cluster.versions)
         if cluster.ml.shared:
             claims[SHARED_CLAIM] = "/shared"
         for name in cluster.user_namespaces:
@@ -191,6 +192,9 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 namespaces=neighbours,
                 image=images["uv"],
                 gateway_image=images["gateway"],
+                vllm_image=engines["vllm"],
+                llama_cpp_image=engines["llama_cpp"],
+                llama_cpp_cuda_image=engines["llama_cpp_cuda"],
                 domain=cluster.ingress.domain or "",
                 cache_size=size_of(cluster.workbench.cache_size),
                 variables=_variables(cluster),

@@ -21,8 +21,8 @@ def unsupported_parts(context: SiteContext, running: Mapping[str, str], chosen: 
     Any other version is pinned: it stays.
     """
     declared = context.declared
-    # Fluentd's version is not observed: `up` changes it with cluster.yaml.
-    running = {"fluentd": declared.fluentd, **running}
+    # These versions are not observed: `up` changes them with cluster.yaml.
+    running = {"fluentd": declared.fluentd, "llama_cpp": declared.llama_cpp, **running}
     parts = {}
     for name, supported in enabled_addons(context.cluster).items():
         version = getattr(declared, name)

@@ -28,6 +28,7 @@ def _is_enabled(cluster: Cluster, name: str) -> bool:
         "traefik": cluster.ingress.controller == "traefik" and not cluster.ingress.traefik_image,
         "cloudnative_pg": cluster.ml.has_database,
         "distribution": cluster.ml.registry,
+        "llama_cpp": cluster.workbench.enabled,
         **dict.fromkeys(addon_files()["monitoring"]["versions"], cluster.monitoring.enabled),
     }
     return bool(cluster.pod_nodes) and enabled[name]
@@ -54,6 +55,8 @@ def check_addons(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
             old[name] = supported
     if cluster.ml.queue and cluster.pod_nodes:
         yield from _kueue(cluster.versions.kueue, today)
+    if cluster.workbench.enabled:
+        yield from _vllm(cluster.versions.vllm)
     if old:
         listed = ", ".join(f"{components()[name].title} {getattr(cluster.versions, name)}" for name in old)
         yield ConfigFinding(
@@ -96,6 +99,15 @@ def _kueue(version: str, today: date) -> Iterator[ConfigFinding]:
     if (end := components()["kueue"].ends.get(minor)) and end < today:
         hint = "this release of mlops-infra supports no later one"
         yield ConfigFinding(("versions", "kueue"), f"Kueue {minor} gets no more fixes", hint, warning=True)
+
+
+def _vllm(version: str) -> Iterator[ConfigFinding]:
+    """Warns of a chosen version. The default gets no warning, because no better one is known to work."""
+    lacking = releases().lacking("vllm", version)
+    if lacking and version != components()["vllm"].default:
+        message = f"vLLM {version} lacks the fixes of {', '.join(fix.id for fix in lacking)}"
+        fixed = " and ".join(dict.fromkeys(release for fix in lacking for release in fix.fixed))
+        yield ConfigFinding(("versions", "vllm"), message, f"fixed in {fixed}", warning=True)
 
 
 def _remedy(supported: dict[str, str]) -> str:

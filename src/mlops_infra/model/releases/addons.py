@@ -14,6 +14,7 @@ __all__ = [
     "PYTHON",
     "addon_images",
     "components",
+    "engine_images",
     "fitting_defaults",
     "is_pinned",
     "pinned_digests",
@@ -57,12 +58,22 @@ def traits(name: str, version: str) -> Mapping[str, Any]:
 
 
 def addon_images(addon: str, versions: Any, parts: Iterable[str] | None = None) -> dict[str, str]:
-    """The images of these parts of an add-on, or of all, by purpose. `versions` has the attributes of that section."""
+    """The images of these parts of an add-on, or of all, by purpose.
+
+    `versions` has the attributes of that section. It may be None if these images name no version.
+    """
     release, values = addon_files()[addon], {"python": PYTHON}
-    for name in release["versions"]:
+    for name in release["versions"] if versions else ():
         values |= {name: getattr(versions, name), **traits(name, getattr(versions, name))}
     tables = (release["images"][part] for part in (release["images"] if parts is None else parts))
     return {purpose: image.format(**values) for table in tables for purpose, image in table.items()}
+
+
+def engine_images(versions: Any) -> dict[str, str]:
+    """The images that serve language models, by purpose. Only endpoints pull them, so `mirror build` omits them."""
+    release = addon_files()["workbench"]
+    values = {name: getattr(versions, name) for name in release["versions"]}
+    return {purpose: image.format(**values) for purpose, image in release["engines"].items()}
 
 
 def pinned_digests() -> dict[str, str]:

@@ -22,6 +22,7 @@ __all__ = [
     "entries_up_to",
     "etcd_image",
     "minor_of",
+    "parse_build",
     "parse_version",
     "releases",
     "versions_with",
@@ -72,10 +73,10 @@ class Fix:
 
     def is_lacking(self, version: str) -> bool:
         """Whether a version lacks the fix: it is older than the fixed patch release, or its minor release has none."""
-        number = parse_version(version)
+        number = parse_version(version) or parse_build(version)
         if number is None or number < (parse_version(self.since) or ()):
             return False
-        fixed = sorted(v for f in self.fixed if (v := parse_version(f)))
+        fixed = sorted(v for f in self.fixed if (v := parse_version(f) or parse_build(f)))
         same = [v for v in fixed if v[:2] == number[:2]]
         return number < (same[0] if same else fixed[-1])
 
@@ -135,6 +136,12 @@ def parse_version(text: str) -> tuple[int, int, int] | None:
     """`1.31.4` as numbers; None for any other text, also with a leading v."""
     found = VERSION.fullmatch(text)
     return (int(found[1]), int(found[2]), int(found[3])) if found else None
+
+
+def parse_build(text: str) -> tuple[int, int, int] | None:
+    """A build of llama.cpp, such as `b9445`, as the numbers of 0.0.9445; None for any other text."""
+    found = re.fullmatch(r"b(\d+)", text)
+    return (0, 0, int(found[1])) if found else None
 
 
 def words_until(by_minor: Mapping[str, str], version: str) -> frozenset[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from mlops_infra.errors import UsageError
-from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.releases.data import minor_of, parse_build, parse_version, releases
 
 __all__ = ["is_older", "upgrade_path"]
 
@@ -48,9 +48,9 @@ def upgrade_path(current: str, wanted: str = "") -> tuple[str, ...]:
 
 
 def is_older(version: str, other: str) -> bool:
-    """Whether `version` comes before `other`; both such as 1.31.4."""
+    """Whether `version` comes before `other`; both such as 1.31.4, or both such as b9445."""
     return _number(version) < _number(other)
 
 
 def _number(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in version.split("."))
+    return parse_build(version) or tuple(int(part) for part in version.split("."))

@@ -76,6 +76,11 @@ class Versions(Section):
     """The version of the registry for images."""
     kueue: Version = _DEFAULT["kueue"]
     """Used with `ml.queue`."""
+    vllm: Version = _DEFAULT["vllm"]
+    """The engine for language models on GPUs. An endpoint gets another version with its next release.
+    Before 0.36.0 one caller can slow it for all, but 0.36.0 is untested, and is built for CUDA 13.2."""
+    llama_cpp: Annotated[str, matches(r"b[0-9]+", "a build such as b10920"), example("b10920")] = _DEFAULT["llama_cpp"]
+    """The engine for GGUF files. An endpoint gets another build with its next release."""
 
     @model_validator(mode="before")
     @classmethod

@@ -32,6 +32,10 @@ class Settings:
     """The seconds that a pod with GPUs has after SIGTERM, if teams can take GPUs back."""
     gateway_image: str = ""
     """HAProxy's image."""
+    vllm_image: str = "docker.io/vllm/vllm-openai:v0.33.0"
+    llama_cpp_image: str = "ghcr.io/ggml-org/llama.cpp:server-b9445"
+    llama_cpp_cuda_image: str = "ghcr.io/ggml-org/llama.cpp:server-cuda-b9445"
+    """The engines of language models. These defaults never move: a platform that names none may mirror only them."""
     has_run_logins: bool = False
     """Whether a Job with a ticket gets a login of its own."""
     bucket: str = ""
