@@ -14,6 +14,7 @@ from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.workbench.keeper import node_keeper_objects
 from mlops_infra.core import Secret
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.pod.contract.image_room import IMAGE_ROOM
 from mlops_infra.pod.contract.names import NOTES_MAP
 from mlops_infra.pod.contract.short_disk import SHORT_DISK
 
@@ -116,6 +117,13 @@ def test_it_sets_and_removes_the_label_of_its_own_node_only(patch):
     without = patch("w1", {"metadata": {"labels": {SHORT_DISK: None}}})
     assert json.loads(without)["metadata"]["labels"] == {"disk": "large"}
     assert "only its own node" in patch("w2", {"metadata": {"labels": {SHORT_DISK: "yes"}}})
+
+
+def test_it_labels_the_room_for_images_of_its_own_node_only(patch):
+    for room in ("12", None):
+        changes = {"metadata": {"labels": {IMAGE_ROOM: room}}}
+        assert json.loads(patch("w1", changes))["metadata"]["labels"].get(IMAGE_ROOM) == room
+    assert "only its own node" in patch("w2", {"metadata": {"labels": {IMAGE_ROOM: "12"}}})
 
 
 @pytest.mark.parametrize(

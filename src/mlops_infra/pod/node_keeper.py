@@ -32,6 +32,7 @@ _LOGINS = Path("/etc/mlops/logins")
 _WATCHED_EVERY, _MEASURED_EVERY = 2, 300
 _PUBLISHED_EVERY = 30
 _IMAGES_READ_EVERY = 10
+_ROOM_LABELLED_EVERY = 60
 _UPLOADS_AT_ONCE = 4
 _SHORTEST_REST, _LONGEST_REST = 10, 60
 """Seconds between two measurements while the disk stays full."""
@@ -202,7 +203,7 @@ def publish_state(settings: Json) -> None:
     """Runs for as long as the pod does."""
     from mlops_infra.pod.common.api import Api
     from mlops_infra.pod.common.metrics import MetricsServer
-    from mlops_infra.pod.watchdogs.node_state import NeededImages, NodeMetrics, ShortDiskLabel
+    from mlops_infra.pod.watchdogs.node_state import NeededImages, NodeMetrics, ShortDiskLabel, label_image_room
 
     node = os.environ["NODE"]
     apis = [Api(namespace) for namespace in settings["runs"]]
@@ -212,6 +213,8 @@ def publish_state(settings: Json) -> None:
     MetricsServer(settings["metrics_port"], metrics.page).serve_in_background()
     Thread(target=repeat, args=("listing needed images", images.update, _IMAGES_READ_EVERY), daemon=True).start()
     Thread(target=repeat, args=("reading the notes", metrics.read_waiting, _PUBLISHED_EVERY), daemon=True).start()
+    job = ("labelling the room for images", partial(label_image_room, Api(), node), _ROOM_LABELLED_EVERY)
+    Thread(target=repeat, args=job, daemon=True).start()
     repeat("labelling the node", ShortDiskLabel(Api(), node, folders, say).update, _WATCHED_EVERY)
 
 

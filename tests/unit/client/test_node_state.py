@@ -88,6 +88,14 @@ def test_a_label_whose_answer_was_lost_does_not_stay(roomy_node, tmp_path, clock
     assert not cluster.labels
 
 
+@pytest.mark.parametrize(("free", "room"), [(40.5, "25"), (5, "0")])
+def test_the_room_for_images_ends_where_the_kubelet_evicts(roomy_node, free, room):
+    cluster = Cluster()
+    roomy_node.free = int(free * GIB)
+    node_state.label_image_room(cluster, "w1")
+    assert cluster.labels == {"mlops-infra/image-room": room}
+
+
 def test_the_metrics_name_the_results_that_wait_on_this_node(roomy_node, tmp_path):
     cluster = Cluster()
     cluster.add_note('a"\n1', "w1", "the disk is full")

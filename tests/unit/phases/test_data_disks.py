@@ -49,6 +49,16 @@ def test_a_short_disk_gets_a_warning_wherever_it_is(root, apart, said):
     assert said in found.brief
 
 
+def test_a_server_with_gpus_needs_room_for_the_image_of_an_engine():
+    hosts = {"masters": [{"name": "m1", "address": "10.0.0.2", "gpu": "nvidia"}]}
+    data = {IMAGES: disk("/data", 50, 100)}
+    (found,) = judged(ROOMY, data, hosts=hosts)
+    assert found.severity == "warn" and "37.0 GiB for the engines of language models" in found.cause
+    assert not judged(ROOMY, data)
+    assert not judged(ROOMY, data, hosts=hosts, workbench={})
+    assert not judged(ROOMY, data, hosts=hosts, kubeadm=True)
+
+
 def test_sizes_add_up_and_reserves_do_not():
     data = disk("/data", 33, 100)
     assert not judged(ROOMY, {IMAGES: data})

@@ -16,6 +16,7 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.pod import shipping
+from mlops_infra.pod.contract.image_room import IMAGE_ROOM
 from mlops_infra.pod.contract.names import NEEDED_IMAGES, NOTES_MAP
 from mlops_infra.pod.contract.short_disk import SHORT_DISK
 
@@ -62,7 +63,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         "workbench/node-keeper", cluster,
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,
         rules=[UNSAVED_RULE], notes_map=NOTES_MAP, images_map=NEEDED_IMAGES, nodes=_nodes_with_caches(cluster),
-        variables=reserve_variables(cluster), short_disk=SHORT_DISK, port=_METRICS_PORT,
+        variables=reserve_variables(cluster), own_labels=[SHORT_DISK, IMAGE_ROOM], port=_METRICS_PORT,
         command=shipping.command(_PROGRAM), archive=programs.binary_data(),
         programs=shipping.volume("node-keeper"), programs_folder=shipping.FOLDER,
     )  # fmt: skip

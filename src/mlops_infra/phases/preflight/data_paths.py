@@ -16,10 +16,12 @@ from mlops_infra.phases.backup import DIRECTORY as BACKUPS
 from mlops_infra.phases.host.kubelet_flags import kubelet_root
 from mlops_infra.phases.preflight.file_systems import FileSystem
 from mlops_infra.phases.preflight.used_hosts import containerd_root
+from mlops_infra.pod.contract.image_room import LLAMA_CPP_CUDA_SIZE, VLLM_SIZE
 
-__all__ = ["SYSTEM", "DataDisk", "DataPath", "Reserve", "data_disks", "data_paths", "object_store_hosts"]
+__all__ = ["ENGINES", "SYSTEM", "DataDisk", "DataPath", "Reserve", "data_disks", "data_paths", "object_store_hosts"]
 
 SYSTEM = "/var/lib"
+ENGINES = "the engines of language models"
 _GIB = 2**30
 
 
@@ -68,7 +70,7 @@ def data_paths(cluster: Cluster, host: Host) -> list[DataPath]:
     found = [DataPath(SYSTEM)]
     role = cluster.role(host.name)
     if role != "lb":
-        found += _of_node(cluster)
+        found += _of_node(cluster, host)
     if role == "master":
         found.append(DataPath("/var/lib/etcd", {"etcd": _GIB}))
         found.append(DataPath(BACKUPS, {"backups": _GIB // 2}))
@@ -93,14 +95,17 @@ def object_store_hosts(cluster: Cluster) -> list[Host]:
     return [host for host in cluster.pod_nodes if wanted <= host.labels.items()] or list(cluster.pod_nodes)
 
 
-def _of_node(cluster: Cluster) -> Iterator[DataPath]:
+def _of_node(cluster: Cluster, host: Host) -> Iterator[DataPath]:
     def of_kubelet(signal: str) -> Reserve:
         return Reserve(
             f"the kubelet's `{signal}`", "the kubelet may evict pods", partial(disk_threshold, cluster, signal)
         )
 
     setting = "containerd.config: {root: %s/containerd}"
-    yield DataPath(containerd_root(cluster), {"images": 3 * _GIB}, of_kubelet(IMAGE_DISK), setting)
+    images = {"images": 3 * _GIB}
+    if host.gpu and cluster.workbench.enabled:
+        images[ENGINES] = VLLM_SIZE + LLAMA_CPP_CUDA_SIZE
+    yield DataPath(containerd_root(cluster), images, of_kubelet(IMAGE_DISK), setting)
     yield DataPath(kubelet_root(cluster), {"the files of pods": _GIB // 2}, of_kubelet(POD_DISK))
     logs = str(cluster.kubelet.config.get("podLogsDir") or "/var/log/pods")
     yield DataPath(logs, {"the logs of pods": _GIB // 2})

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from mlops_infra.common.sizes import size_text
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.preflight.data_paths import SYSTEM, DataDisk, data_disks
+from mlops_infra.phases.preflight.data_paths import ENGINES, SYSTEM, DataDisk, data_disks
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.report import HostReport
 from mlops_infra.phases.preflight.used_hosts import bind_command, containerd_root
@@ -29,6 +29,9 @@ def room_findings(cluster: Cluster, host: Host, report: HostReport, least: int) 
     for disk in data_disks(cluster, host, report.disks):
         free = disk.file_system.free
         parts = {what: size for one in disk.paths for what, size in one.sizes.items()}
+        if report.kubeadm:
+            # A node that runs may have them already, and `mlops serve` checks their room.
+            parts.pop(ENGINES, None)
         if disk.reserve and disk.reserved:
             parts[disk.reserve.name] = disk.reserved
         needed = sum(parts.values())

@@ -11,6 +11,7 @@ from mlops_infra.common.files import write_atomically
 from mlops_infra.common.image_name import ImageName
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.metrics import as_text, escaped
+from mlops_infra.pod.contract.image_room import IMAGE_ROOM
 from mlops_infra.pod.contract.names import NEEDED_IMAGES
 from mlops_infra.pod.contract.notes import read_notes
 from mlops_infra.pod.contract.short_disk import SHORT_DISK
@@ -46,6 +47,14 @@ class ShortDiskLabel:
             self._say("the disk is short, so this node takes no new runs" if is_short else "this node takes runs again")
         self._is_labelled = is_short
         self._due = time.monotonic() + _LABEL_LASTS
+
+
+def label_image_room(api: Api, node: str) -> None:
+    """Labels the node with its room for images. Raises RequestError."""
+    # A container's own root is on the disk of the images.
+    disk = Disk.of(Path("/"))
+    room = max(disk.free - disk.reserves.eviction, 0)
+    api.patch(f"/api/v1/nodes/{node}", {"metadata": {"labels": {IMAGE_ROOM: str(room // 2**30)}}})
 
 
 class NodeMetrics:
