@@ -21,10 +21,11 @@ from platform_lab import wait_for
 from webhook import Webhook
 from workbench_site import Member
 
+from mlops_infra.app.site.context import open_site
 from mlops_infra.client.serving.language_models import CPU_ENGINE
-from mlops_infra.client.serving.llama_cpp import LLAMA_CPP
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.model.releases.addons import engine_images
 
 pytestmark = [
     pytest.mark.lab,
@@ -118,7 +119,8 @@ def gguf_in_the_mirror(folder):
 
 
 def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat, tmp_path):
-    stand_in(LLAMA_CPP, "llama.cpp=9222=cpu*", "/app/llama-server")
+    image = engine_images(open_site(lab.config, lab=True).cluster.versions)["llama_cpp"]
+    stand_in(image, "llama.cpp=9222=cpu*", "/app/llama-server")
     words = ("serve", gguf_in_the_mirror(tmp_path), "--name=chat", SMALL, "--canary=1s")
     words += (f"--env=HF_ENDPOINT=https://{BRIDGE}:{HUB_PORT}",)
     with gated_hub(lab, BRIDGE):

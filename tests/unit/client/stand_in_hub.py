@@ -105,12 +105,11 @@ def stand_in_hub(tmp_path, platform, monkeypatch):
         server.shutdown()
 
 
-def engine_of(client, *words, types=(EIGHT_L4,), say=print, running=None, **given):
+def engine_of(client, *words, types=(EIGHT_L4,), nodes=(), say=print, running=None, **given):
     options = Options(**given)
     files = model_files(client.session, words[0], "")
-    return engine_for(
-        files, words[1:], options.recipe("release", words), options, client.session.settings, types, say, running
-    )
+    recipe = options.recipe("release", words)
+    return engine_for(files, words[1:], recipe, options, client.session.settings, types, nodes, say, running)
 
 
 def prepared(client, *words, **options):

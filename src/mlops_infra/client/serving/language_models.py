@@ -15,10 +15,12 @@ from mlops_infra.client.project.python import DEFAULT
 from mlops_infra.client.serving.engine_words import has_option
 from mlops_infra.client.serving.llama_cpp import PROJECTOR_OPTIONS, LlamaCpp
 from mlops_infra.client.serving.model_files import MODELS, ModelFiles
-from mlops_infra.client.serving.vllm import can_split, path_on_vllm, with_vllm
+from mlops_infra.client.serving.model_placement import UNIFIED, unified_memory, warn_about_cpus, warn_about_image_room
+from mlops_infra.client.serving.vllm import can_split, in_unified_memory, memory_beside_gpus, path_on_vllm, with_vllm
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.kube.node import Node
 from mlops_infra.pod.contract.endpoints import SERVES
 from mlops_infra.pod.contract.recipe import Needs, Recipe
 from mlops_infra.pod.contract.settings import Settings
@@ -39,7 +41,6 @@ These names are not public, so run tests/lab/test_ml_language_models.py with eac
 """
 _UNREAD = "MLOPS_MODEL_SETTINGS_UNREAD"
 """The variable of a version whose options were chosen without the model's settings."""
-_GIB = 2**30
 _NEEDS_LESS = ("--quantization", "--dtype", "--cpu-offload-gb", "-ngl", "--n-gpu-layers", "--cpu-moe", "--n-cpu-moe")
 """With these options of an engine, the size of the files says too little about the memory."""
 
@@ -87,6 +88,7 @@ def engine_for(  # noqa: PLR0917
     options: Options,
     settings: Settings,
     types: Sequence[GpuType],
+    nodes: Sequence[Node],
     say: Callable[[str], None],
     running: Json | None = None,
 ) -> Engine:
@@ -113,19 +115,26 @@ def engine_for(  # noqa: PLR0917
     if (whole := sum(files.weights.sizes.values())) > settings.cache_size:
         brief = f"{files.name} has {size_text(whole)}, and a node caches at most {size_text(settings.cache_size)}"
         raise InfraError(brief, remedy="Ask your administrator for a larger `workbench.cache_size`.")
+    warn_about_cpus(files, options, types, say)
     if recipe.gpus and not has_option(words, *_NEEDS_LESS):
         recipe = replace(recipe, gpu_type=_type_with_room(files, recipe, types, say))
+    recipe = replace(recipe, weights=files.weights)
+    if unified := unified_memory(recipe, options, nodes, running, say):
+        recipe = replace(recipe, env=recipe.env | {UNIFIED: "1"})
     if files.gguf:
         title = "llama.cpp"
-        llama_cpp = LlamaCpp(recipe, files, words, _least_gpu_memory(recipe, types))
-        recipe = llama_cpp.completed_recipe(say)
+        llama_cpp = LlamaCpp(recipe, files, words, _least_gpu_memory(recipe, types), bool(recipe.gpus) and not unified)
+        image = settings.llama_cpp_cuda_image if recipe.gpus else settings.llama_cpp_image
+        recipe = llama_cpp.completed_recipe(image, say)
         memory = llama_cpp.memory()
         path = llama_cpp.path
     elif recipe.gpus:
         title = "vLLM"
         _check_split(files, words, recipe, types)
-        recipe = with_vllm(recipe, files, words, say, running)
-        memory = min(files.needed + 2 * _GIB, 8 * _GIB)
+        recipe = with_vllm(replace(recipe, image=recipe.image or settings.vllm_image), files, words, say, running)
+        memory = memory_beside_gpus(files)
+        if unified:
+            recipe, memory = in_unified_memory(recipe, files, words, unified)
         path = path_on_vllm(files.facts, words)
     else:
         title = "transformers"
@@ -136,13 +145,13 @@ def engine_for(  # noqa: PLR0917
         raise UsageError(
             f"{title} comes as an image", remedy="Leave out --with and --python, or give your own --image."
         )
+    warn_about_image_room(recipe, settings, nodes, running, say)
     say(f"{title} serves {size_text(files.size)} of weights as the model {files.name}")
     recipe = replace(
         recipe,
         command=[*recipe.command, "--host", "127.0.0.1", "--port", str(ENGINE_PORT), *words],
         env={"HF_HUB_OFFLINE": "1", **recipe.env},
         data=recipe.data | {files.folder: files.weights.url},
-        weights=files.weights,
         tags={"mlops.command": shlex.join([files.address, *words])},
     )
     return Engine(recipe, f"{memory // 2**20}Mi", has_metrics=title != "transformers", path=path)

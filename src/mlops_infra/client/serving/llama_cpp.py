@@ -17,8 +17,6 @@ from mlops_infra.kube.objects import quantity
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, RERANK
 
-LLAMA_CPP = "ghcr.io/ggml-org/llama.cpp:server-b9445"
-LLAMA_CPP_FOR_GPUS = "ghcr.io/ggml-org/llama.cpp:server-cuda-b9445"
 PROJECTOR_OPTIONS = ("--mmproj", "-mm")
 _MIB = 2**20
 _GIB = 2**30
@@ -44,6 +42,8 @@ class LlamaCpp:
     files: ModelFiles
     words: Sequence[str]
     gpu_memory: int
+    has_gpu_memory: bool
+    """Whether the model is in a GPU's own memory, and not in that of the node."""
 
     @property
     def path(self) -> str:
@@ -52,7 +52,7 @@ class LlamaCpp:
             return RERANK
         return self.files.facts.path
 
-    def completed_recipe(self, say: Callable[[str], None]) -> Recipe:
+    def completed_recipe(self, image: str, say: Callable[[str], None]) -> Recipe:
         recipe = self.recipe
         files = self.files
         command = ["/app/llama-server", "--model", f"{files.folder}/{files.gguf}", "--alias", files.name, "--metrics"]
@@ -79,14 +79,13 @@ class LlamaCpp:
             say(f"a request may have {length}, and a replica answers {slots} at a time while others wait")
         # The image has its libraries in its own working folder.
         env = {"LD_LIBRARY_PATH": "/app", "CUDA_CACHE_PATH": "/cache/cuda", **recipe.env}
-        image = recipe.image or (LLAMA_CPP_FOR_GPUS if recipe.gpus else LLAMA_CPP)
-        return replace(recipe, command=command, image=image, env=env)
+        return replace(recipe, command=command, image=recipe.image or image, env=env)
 
     def memory(self) -> int:
         """Returns the bytes that a replica reserves on its node."""
         numbers = self._numbers()
         cache = max(numbers["--cache-ram"], 0) * _MIB
-        if self.recipe.gpus:
+        if self.has_gpu_memory:
             left_over = max(self.files.size + _GIB - self.gpu_memory, 0) if self.gpu_memory else 0
             return min(self.files.needed, 6 * _GIB) + left_over + cache
         contexts = (numbers["--ctx-size"] or self.files.facts.context) * self.files.facts.bytes_per_token
@@ -127,9 +126,9 @@ class LlamaCpp:
 
     def _slots(self, wanted: int) -> dict[str, int]:
         fitting = self._room_for_contexts() // max(self.files.facts.bytes_per_token, 1)
-        context = self._at_most(_LEAST_CONTEXT_ON_GPUS if self.recipe.gpus else _CONTEXT_ON_CPUS)
+        context = self._at_most(_LEAST_CONTEXT_ON_GPUS if self.has_gpu_memory else _CONTEXT_ON_CPUS)
         slots = wanted or max(min(fitting // context, _MOST_SLOTS), 1)
-        if not self.recipe.gpus:
+        if not self.has_gpu_memory:
             return {"--parallel": slots, "--ctx-size": slots * context}
         if slots == 1 or fitting < slots * context or not self.files.facts.context:
             # Then llama.cpp fits the context to the GPUs.
@@ -145,11 +144,11 @@ class LlamaCpp:
 
     def _prompt_cache(self) -> int:
         """Returns the bytes for the chats that have lost their slot. llama.cpp would take 8 GiB."""
-        usual = 2 * _GIB if self.recipe.gpus else _GIB // 2
+        usual = 2 * _GIB if self.has_gpu_memory else _GIB // 2
         return min(usual, int(quantity(self.recipe.memory)) // 8) if self.recipe.memory else usual
 
     def _room_for_contexts(self) -> int:
-        if self.recipe.gpus:
+        if self.has_gpu_memory:
             return max(self.gpu_memory - self.files.needed - self.recipe.gpus * _GIB, 0)
         if self.recipe.memory:
             return max(int(quantity(self.recipe.memory)) - self._without_contexts() - self._prompt_cache(), 0)

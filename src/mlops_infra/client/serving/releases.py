@@ -146,7 +146,9 @@ class NewVersion:
             submission = Submission(session, recipe, say=say, kept_secrets=kept_secrets)
             files = model_files(session, words[0], submission.secret_values().get("HF_TOKEN", "").strip())
             types = gpu_types(submission.nodes, None)
-            engine = engine_for(files, words[1:], recipe, options, session.settings, types, say, running)
+            engine = engine_for(
+                files, words[1:], recipe, options, session.settings, types, submission.nodes, say, running
+            )
             submission.recipe = engine.recipe
             warn_about_scaling(recipe, endpoint, say)
             serving = replace(

@@ -1,20 +1,27 @@
-"""The command of vLLM for a model, and the numbers of GPUs over which vLLM can split it."""
+"""The command of vLLM for a model, the memory that it needs, and the numbers of GPUs over which it can be split."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from mlops_infra.client.serving.engine_words import has_option
+from mlops_infra.client.serving.engine_words import has_option, values_of
 from mlops_infra.client.serving.model_facts import Facts
 from mlops_infra.client.serving.model_files import ModelFiles
 from mlops_infra.common.json_types import Json
+from mlops_infra.errors import UsageError
+from mlops_infra.kube.objects import quantity
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, RERANK, TRANSCRIPTIONS
 
-VLLM = "docker.io/vllm/vllm-openai:v0.33.0"
 NAMES_OPTION = "--served-model-name"
 _MEDIA_OPTION = "--allowed-media-domains"
+_SHARE_OPTION = "--gpu-memory-utilization"
+_USUAL_PERCENT = 92
+"""What vLLM takes of a GPU's memory without that option."""
+_GIB = 2**30
+_FOR_CONTEXTS = 8 * _GIB
 _TOOL_PARSERS = (
     ("gpt_oss", "", "openai"),
     ("gemma4", "<|tool_call>", "gemma4"),
@@ -55,7 +62,28 @@ def with_vllm(
         command += _media_options(files.facts, running, say)
     if files.facts.path not in (EMBEDDINGS, RERANK, TRANSCRIPTIONS):
         command += _parser_options(files, words, say)
-    return replace(recipe, command=command, image=recipe.image or VLLM, env=_VARIABLES | recipe.env)
+    return replace(recipe, command=command, env=_VARIABLES | recipe.env)
+
+
+def memory_beside_gpus(files: ModelFiles) -> int:
+    """Returns the bytes that vLLM's processes need on the node."""
+    return min(files.needed + 2 * _GIB, 8 * _GIB)
+
+
+def in_unified_memory(recipe: Recipe, files: ModelFiles, words: Sequence[str], total: int) -> tuple[Recipe, int]:
+    """Limits vLLM's share of a node's `total` bytes. Returns the recipe, and the bytes that a replica reserves."""
+    beside = memory_beside_gpus(files)
+    if given := " ".join(values_of(words, _SHARE_OPTION)):
+        try:
+            return recipe, math.ceil(float(given) * total / _GIB) * _GIB + beside
+        except (ValueError, OverflowError):
+            raise UsageError(f"vLLM's {_SHARE_OPTION} cannot be {given}", remedy="Give a share such as 0.3.") from None
+    wanted = files.needed + _FOR_CONTEXTS
+    if recipe.memory:
+        wanted = max(int(quantity(recipe.memory)) - beside, files.needed)
+    wanted = math.ceil(wanted / _GIB) * _GIB
+    percent = min(max(100 * wanted // total, 1), _USUAL_PERCENT)
+    return replace(recipe, command=[*recipe.command, _SHARE_OPTION, str(percent / 100)]), wanted + beside
 
 
 def path_on_vllm(facts: Facts, words: Sequence[str]) -> str:
