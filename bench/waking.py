@@ -16,12 +16,12 @@ from pathlib import Path
 from statistics import median
 
 from common import at_rest
-from conda_image import conda_root, stand_in
+from conda_image import conda_root
 from ml_platforms import write_platform
 from ml_site import DOMAIN, ml_platform
 from results import publish
 from test_ml_language_models import GGUF_COMMIT
-from test_ml_sleep import ENGINE, IMAGE, Models
+from test_ml_sleep import ENGINE, Models
 from workbench_site import Member
 
 from local_replica import free_port, process, until
@@ -59,7 +59,6 @@ def main() -> int:
         tempfile.TemporaryDirectory() as folder,
         ml_platform(Path(folder), write=lambda lab: write_platform("team_node", lab.config)) as lab,
     ):
-        stand_in(IMAGE, ENGINE, "/app/llama-server")
         models = Models(Member.logged_in(lab, "bench", "operator", "--team", "vision"), Path(folder))
         models.release("chat", sleep_after="10s")
         for _ in range(TRIES):

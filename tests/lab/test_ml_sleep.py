@@ -15,7 +15,8 @@ from platform_lab import wait_for
 from test_ml_language_models import gguf_in_the_mirror
 from workbench_site import Member
 
-from mlops_infra.client.serving.llama_cpp import LLAMA_CPP_FOR_GPUS
+from mlops_infra.app.site.context import open_site
+from mlops_infra.model.releases.addons import engine_images
 
 pytestmark = [
     pytest.mark.lab,
@@ -55,7 +56,6 @@ CALLER = """
     else:
         print(json.dumps([listed.id for listed in client.models.list()]))
 """
-IMAGE = LLAMA_CPP_FOR_GPUS
 ENGINE = "llama.cpp=9222=cpu*"
 SHARED = "all-models"
 RUN = ("run", "--detach", "--gpus=1", "--cpus=0.05", "--memory=128M", "sleep", "900")
@@ -65,6 +65,8 @@ class Models:
     def __init__(self, member, folder):
         self.member = member
         self.lab = member.lab
+        image = engine_images(open_site(self.lab.config, lab=True).cluster.versions)["llama_cpp_cuda"]
+        stand_in(image, ENGINE, "/app/llama-server")
         self.address = gguf_in_the_mirror(folder)
         self.python = [*install(folder, "openai"), sys.executable]
         member.write("../caller.py", CALLER)
@@ -119,7 +121,6 @@ def lab(team_node):
 @pytest.fixture(scope="module")
 def models(lab, tmp_path_factory):
     """The other team holds the other GPU."""
-    stand_in(IMAGE, ENGINE, "/app/llama-server")
     Member.logged_in(lab, "bob", "operator", "--team", "speech")(*RUN[:-1], "9000")
     made = Models(Member.logged_in(lab, "ada", "operator", "--team", "vision"), tmp_path_factory.mktemp("openai"))
     try:

@@ -9,6 +9,7 @@ from mlops_infra.addons.queue.programs.gpu_watch import GpuWatch
 from mlops_infra.kube.guarantees import Shares
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.sleep import SLEEP_AFTER
 from queue_objects import GPU, GUARANTEES, NODES, ON_B, SETTINGS, StandInApi, asking, job, named, pod, split
 
 
@@ -79,6 +80,13 @@ def test_a_guarantee_that_has_moved_for_a_model_holds_against_a_job():
     objects += pod("vision/model", 2) + job("vision/new", 1, nodeSelector={"is": "b"})
     found = Shares(GPU, {"speech": 2, "vision": 3}, *split(objects)).reclaims(map(Object, NODES))
     assert [job.uid for stopped in found.values() for job in stopped] == ["a1", "a2"]
+
+
+@pytest.mark.parametrize(("annotations", "stopped"), [({}, ["a1", "a2"]), ({SLEEP_AFTER: "900"}, [])])
+def test_only_a_model_that_never_sleeps_moves_a_guarantee(annotations, stopped):
+    objects = [one for name in ("a1", "b1", "a2", "b2") for one in job(f"speech/{name}", 1, name[0])]
+    objects += pod("vision/model", 2, annotations=annotations)
+    assert [job.uid for jobs in shares(objects).reclaims(map(Object, NODES)).values() for job in jobs] == stopped
 
 
 def test_a_priority_orders_only_its_own_team():
