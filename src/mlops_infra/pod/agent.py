@@ -54,6 +54,7 @@ from mlops_infra.pod.node_cache.stored_inputs import StoredInputs
 from mlops_infra.pod.node_cache.weights import copy_weights
 from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
 from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.saving.withheld import secret_values
 from mlops_infra.pod.serving.content import digest_of_files, digest_of_folder
 from mlops_infra.pod.snapshots.restore import fetch_code
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
@@ -263,7 +264,7 @@ class Agent:
         if self.recipe.image and SCHEDULE_TAG in self.recipe.tags:
             self.log.say(f"its image is {self.recipe.image}")
         keeping.prepare_saving(program)
-        program.start(script, self.log.add)
+        program.start(script, self.log.add, secret_values(self.recipe, os.environ).values())
         while not program.started.wait(2):
             if self.job.stopping.is_set():
                 raise StoppedError

@@ -264,7 +264,7 @@ def data_sets(given: Sequence[str]) -> dict[str, str]:
                 "Write it as s3://datasets/images:/data, as run:NAME:/data for a run's files, "
                 "or as NAME:/data for a folder in `mlops ps --all`."
             )
-            raise UsageError(f"--data {text} does not name objects and a folder", remedy=remedy)
+            raise UsageError(f"--data {text} does not name objects and an absolute folder", remedy=remedy)
         folder = PurePosixPath(parts[2])
         for other in map(PurePosixPath, (*_TAKEN.split(), *found)):
             if folder.is_relative_to(other) or other.is_relative_to(folder):

@@ -46,6 +46,7 @@ def secret(
         client.set_secret(name, _read_value(f"The value of {name}"))
     elif action == "remove":
         client.remove_secret(name, in_use=in_use)
+        screen.say(f"the secret {name} is removed")
     stored = client.secrets()
     rows = [("SECRET", "SET BY", "ON"), *((one.name, one.person, one.time[:10]) for one in stored)]
     screen.answer({"secrets": list(map(asdict, stored))}, table_text(rows) or "The team has no secrets.")
@@ -76,6 +77,7 @@ def webhook(
         client.test_webhook(name)
     elif action == "remove":
         client.remove_webhook(name)
+        screen.say(f"the webhook {name} is removed")
     if action in ("set", "test"):
         screen.answer({"name": name}, f"The webhook {name} has taken the test message.")
         return

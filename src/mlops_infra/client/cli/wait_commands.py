@@ -22,7 +22,7 @@ def wait(
 ) -> int:
     """Wait for runs, sweeps or releases, and print a short report on each.
 
-    The exit code is 0 if all have finished, 1 if one has not, and 75 after the timeout.
+    The exit code is 0 if all have finished, 1 if one has not or is unknown, and 75 after the timeout.
 
     Example:  mlops wait ID --timeout 9m
     """

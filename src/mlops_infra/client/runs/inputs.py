@@ -76,7 +76,8 @@ def _files_of(session: Session, source: str, say: Callable[[str], None]) -> RunF
     path = posixpath.normpath("/" + source.partition("/")[2]).lstrip("/")
     saved = chosen_entries(session, kept, ())
     if not saved:
-        raise InfraError(f"{run.id} has saved no files", remedy=f"mlops logs {run.id}")
+        remedy = "Only files that the program writes count. For a model that it has logged, use --with models:/NAME/1."
+        raise InfraError(f"{run.id} has saved no files", remedy=remedy)
     if run.kind != "notebook" and is_inside(path, "outputs") and not any(is_inside(file, path) for file in saved):
         path = path.removeprefix("outputs").lstrip("/")  # As for `mlops pull`.
     if path and not names_in(path) and not any(is_inside(file, path) for file in saved):

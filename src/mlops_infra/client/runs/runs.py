@@ -300,7 +300,8 @@ def find_run(session: Session, name: str) -> Run:
             return found[0]
     raise InfraError(
         f"No run of `mlops` was found for {asked}",
-        remedy="Give its name or its whole id, from `mlops ps --all` or from MLflow. `mlops ps` lists endpoints too.",
+        remedy="Give its name or its whole id, from `mlops ps --all` or from MLflow. "
+        "An endpoint is no run: `mlops ps` shows it, with the id of its version.",
     )
 
 

@@ -41,7 +41,7 @@ _FULL_DISK = Failure("No space left on device", "The disk, or /dev/shm, is full.
 NO_INPUT = Failure(
     r"EOFError: EOF when reading a line|\bBdbQuit\b|in _raw_input\n(.*\n){1,3}EOFError|click\.exceptions\.Abort",
     "It has asked for input, and a run has no standard input.",
-    "Add -i, which passes your terminal or your input.",
+    "Add -i, which passes your terminal or your input. For a run that nobody watches, remove the question.",
 )
 
 ANYWHERE = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path, PurePath
 from threading import Event, Thread
@@ -13,6 +13,7 @@ from typing import Literal
 
 from mlops_infra.common.files import write_atomically
 from mlops_infra.pod.common.load_queries import CGROUP, END_OF_ANSWER, shell_functions
+from mlops_infra.pod.common.masking import masked
 from mlops_infra.pod.common.open_files import END_OF_LISTING, LISTING, Access, accesses_in
 
 GAVE_UP = 75
@@ -101,13 +102,13 @@ class Program:
         self._alive = os.open(control / "next", os.O_RDWR | os.O_NONBLOCK)
         (control / "next").rename(control / "alive")
 
-    def start(self, script: str, show: Callable[[bytes], None]) -> None:
-        """Lets the program start after this script. `show` gets its output."""
+    def start(self, script: str, show: Callable[[bytes], None], secrets: Collection[bytes] = ()) -> None:
+        """Lets the program start after this script. `show` gets its output, without the secrets."""
 
         def copy_output() -> None:
             with (self._control / "output").open("rb", buffering=0) as pipe:
                 self.started.set()
-                while text := pipe.read(2**16):
+                for text in masked(iter(lambda: pipe.read(2**16), b""), secrets):
                     show(text)
             self.ended.set()
 

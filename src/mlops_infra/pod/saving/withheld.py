@@ -47,21 +47,28 @@ class Fingerprint(NamedTuple):
         return False
 
 
-def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:
-    """Returns those of the user's secrets and credentials, and of the logins that the platform gives to a run."""
+def secret_values(recipe: Recipe, variables: Mapping[str, str]) -> dict[str, bytes]:
+    """Returns the user's secrets and credentials, and the logins that the platform gives to a run, by name."""
     names = set(recipe.secrets) - set(recipe.tags.get(SETTINGS_TAG, "").split(","))
     for name in recipe.tags.get(CREDENTIALS_TAG, "").split()[1:]:
         # The id of a run or a model looks random too, and results often have it.
         if NAME_OF_A_CREDENTIAL.search(name) or not names_in(recipe.env[name]):
             names.add(name)
             variables = {**variables, name: recipe.env[name]}
-    found = []
+    found = {}
     for name in sorted(names | {PASSWORD, SECRET_KEY, "JUPYTER_TOKEN"}):
         value = os.fsencode(variables.get(name, "").strip())
         if len(value) >= _SHORTEST:
-            # A longer start makes the search faster, and gives more of the value away.
-            start = value[: min(len(value) // 3, _LONGEST_START)]
-            found.append(Fingerprint(name, start.hex(), len(value), digest_of(value)))
+            found[name] = value
+    return found
+
+
+def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:
+    found = []
+    for name, value in secret_values(recipe, variables).items():
+        # A longer start makes the search faster, and gives more of the value away.
+        start = value[: min(len(value) // 3, _LONGEST_START)]
+        found.append(Fingerprint(name, start.hex(), len(value), digest_of(value)))
     return found
 
 

@@ -1,0 +1,35 @@
+"""Replaces the values of secrets in a program's output, because logs are stored and have more readers than Secrets."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+MASK = b"***"
+_SMALLEST_BUFFER = 512
+"""A shorter piece ends where the program has ended it. It is shown whole, so that a prompt or a key never waits."""
+
+
+def masked(pieces: Iterable[bytes], secrets: Collection[bytes]) -> Iterator[bytes]:
+    """Yields the output without the secrets, also where a full buffer has cut one in two."""
+    longest_first = sorted(secrets, key=len, reverse=True)
+    held = b""
+    for piece in pieces:
+        text = held + piece
+        for secret in longest_first:
+            text = text.replace(secret, MASK)
+        end = len(text)
+        if held or len(piece) >= _SMALLEST_BUFFER:
+            end = min((_start_of_cut(secret, text) for secret in secrets), default=end)
+        held = text[end:]
+        yield text[:end]
+    yield held
+
+
+def _start_of_cut(secret: bytes, text: bytes) -> int:
+    """Returns from where the text may be the first part of a secret, or else its length."""
+    position = text.find(secret[:1], max(len(text) - len(secret), 0))
+    while position >= 0:
+        if secret.startswith(text[position:]):
+            return position
+        position = text.find(secret[:1], position + 1)
+    return len(text)
