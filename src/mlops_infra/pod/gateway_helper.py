@@ -170,10 +170,15 @@ class Helper:
 
     def _idle_seconds(self) -> float:
         """Returns the time since the last request that was no probe began, or 0 while one is open."""
-        if self._under_way("started"):
+        open_since = self._under_way("started")
+        found = re.search(r"value=<(\d+)>", self._ask(f"get var {LAST_USE}"))
+        if not found:
+            return math.inf
+        used = int(found[1]) + 1
+        # What has begun later is a probe.
+        if any(second <= used for second in open_since):
             return 0
-        used = re.search(r"value=<(\d+)>", self._ask(f"get var {LAST_USE}"))
-        return max(time.time() - int(used[1]) - 1, 0.001) if used else math.inf
+        return max(time.time() - used, 0.001)
 
     def _metrics(self) -> str:
         labels = f'endpoint="{self._gateway.endpoint}",version="{self._gateway.version}"'

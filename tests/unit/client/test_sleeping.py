@@ -1,6 +1,7 @@
 """Endpoints that sleep: the real waker and the real HAProxy of the router, over a Kubernetes in memory."""
 
 import json
+import socket
 import sys
 import tempfile
 import time
@@ -204,6 +205,42 @@ def test_a_first_version_gets_the_gpu_of_a_model_that_may_sleep(team):
     assert team.look(later=SHORTEST_TURN, settles=False)["chat"] == "asleep"
 
 
+def test_no_model_sleeps_twice_for_a_replica_that_finds_no_place(team):
+    team.serve("chat")
+    team.serve("large", sleep_after="never")
+    team.look()
+    for expected in ("asleep", "awake"):
+        del team["pods/serve-large"]["spec"]["nodeName"]
+        unplaced = {"type": "PodScheduled", "status": "False", "message": f"1 Insufficient {GPU}"}
+        team["pods/serve-large"]["status"] = {"conditions": [unplaced | {"reason": "Unschedulable"}]}
+        stuck = team["pods/serve-large"]
+        assert team.look(later=SHORTEST_TURN, settles=False)["chat"] == expected
+        team["deployments/serve-chat"]["spec"]["replicas"] = 1
+        team.settle()
+        placed = team["pods/serve-large"]
+        team["pods/serve-large"] = stuck
+        team.look(settles=False)
+        team["pods/serve-large"] = placed
+
+
+def test_a_wake_that_crashes_counts_as_down(team):
+    team.serve("chat", is_asleep=True)
+    team.look("chat", settles=False)
+    team.settle()
+    crashed = {"name": "program", "state": {"terminated": {"exitCode": 1, "reason": "Error"}}}
+    team["pods/serve-chat"]["status"] = {"conditions": [], "containerStatuses": [crashed]}
+    team["deployments/serve-chat"]["status"] = {}
+    team.look("chat", settles=False)
+    assert waking_of(team["deployments/serve-chat"]) is None
+
+
+def test_a_release_keeps_its_endpoint_from_sleeping_between_two_replicas(team):
+    team.serve("chat", is_asleep=True)
+    team.look("chat", settles=False)
+    team.released = {"chat"}
+    assert team.look(later=PATIENCE + 1, settles=False) == {"chat": "waking"}
+
+
 def test_a_rollback_wakes_nothing_and_the_router_goes_with_the_last_endpoint(platform, client, monkeypatch):
     monkeypatch.setattr("mlops_infra.pod.serving.replicas.counts_of", lambda _: Counts(replicas=1))
     for command in ("first", "second"):
@@ -336,11 +373,44 @@ def test_a_public_model_never_sees_the_teams_key(team, router):
     assert router.ask("all-models-apps", "/v1/completions", "team", {"model": "open"})[1]["key"] is None
 
 
+def test_the_replicas_get_a_key_that_they_have(team, router):
+    team.look("chat")
+    team.keys["chat"] = {"KEY": b"new", "old.default": b"of-chat"}
+    template = team["deployments/serve-chat"]["spec"]["template"]
+    command = template["spec"]["containers"][2]["command"]
+    command[-1] = json.dumps(json.loads(command[-1]) | {"keys": ""})
+    router.keep_routes()
+    assert router.ask("all-models-apps", "/v1/completions", "team", {"model": "chat"})[1]["key"] == "Bearer of-chat"
+
+
+def test_a_post_is_no_probe(team, router):
+    team.serve("page", is_asleep=True, health="/predict")
+    router.keep_routes()
+    assert router.ask("page", "/predict", "of-page", {"x": 1})[0] == 503
+
+
+def test_strangers_send_only_a_few_large_requests_at_once(team, router):
+    team.serve("open", is_asleep=True, model="org/Open", public=True)
+    router.keep_routes()
+    body = {"model": "open", "prompt": "x" * 70_000}
+    with ThreadPoolExecutor(40) as pool:
+        known, strangers = (
+            [pool.submit(router.ask, "all-models-apps", "/v1/completions", key, body) for _ in range(20)]
+            for key in ("team", "")
+        )
+    assert {answer.result()[0] for answer in known} == {503}
+    assert {answer.result()[0] for answer in strangers} == {429, 503}
+
+
 def test_a_gateway_counts_neither_probes_nor_wrong_keys_as_use(replica):
     with local_gateway(replica, "engine", may_sleep=True) as gateway:
         for path, key in (("/health", "key"), ("/v1/models", "key"), ("/v1/completions", "wrong")):
             ask(gateway.port, "chat", path, key)
         until(lambda: gateway.page("/idle") == "inf\n", 5)
+        with socket.create_connection(("127.0.0.1", gateway.port)) as probe:
+            probe.sendall(b"GET /health HTTP/1.1\r\nHost: a\r\nx-api-key: key\r\nContent-Length: 9\r\n\r\n")
+            time.sleep(0.2)
+            assert gateway.page("/idle") == "inf\n"
         ask(gateway.port, "chat", "/v1/completions", "key")
         began = time.monotonic()
         until(lambda: 0 < float(gateway.page("/idle")) <= time.monotonic() - began + 1, 5)

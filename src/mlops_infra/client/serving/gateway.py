@@ -133,7 +133,10 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
         # With other characters --health could be taken for configuration.
         paths = probe_paths(gateway.health, is_engine=program == "engine")
         probes = " ".join(path for path in paths if re.fullmatch(r"[\w/.:-]+", path, re.ASCII))
-        rules.append(f"http-request set-var({LAST_USE}) date if !{{ path {probes} }}")
+        is_probe = f"{{ path {probes} }}"
+        if program != "grpc":
+            is_probe += " METH_GET"
+        rules.append(f"http-request set-var({LAST_USE}) date unless {is_probe}")
     rules += [
         f"http-request del-header {REPLAY_HEADER}",
         f"acl is_too_large req.hdr_val(content-length) gt {MOST_MEBIBYTES * 2**20}",

@@ -11,6 +11,7 @@ from mlops_infra.client.serving.serving_objects import Serving
 from mlops_infra.common.image_name import is_pinned
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.order import Rollout
+from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.serving.content import digest_of_values
 
 _HIDES_VALUES = "mlops/hides-values"
@@ -38,6 +39,16 @@ _OF_THE_RELEASE = (
 """The fields of Serving that say how a version takes over, and not what it is."""
 
 
+def _first_image_of_engine(image: str, settings: Settings) -> str:
+    """Returns the default of the setting that has this image, which never moves. Any other image stays as it is."""
+    firsts = {
+        settings.vllm_image: Settings.vllm_image,
+        settings.llama_cpp_image: Settings.llama_cpp_image,
+        settings.llama_cpp_cuda_image: Settings.llama_cpp_cuda_image,
+    }
+    return firsts.get(image, image)
+
+
 def with_digests(rollout: Rollout, submission: Submission, serving: Serving, running: Json | None) -> Rollout:
     """The endpoint's keys have to exist. `running` is its Deployment."""
     recipe = submission.recipe
@@ -50,6 +61,12 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving, run
         recipe = replace(recipe, command=submission.command_with_values, env=env)
     if recipe.model:
         recipe = replace(recipe, command=["python3", "-c", _MODEL_START, recipe.command[-1]])
+    settings = submission.session.settings
+    engine: tuple[str, ...] = ()
+    if not serving.options.get("image") and (first := _first_image_of_engine(recipe.image, settings)) != recipe.image:
+        # A newer engine makes a new version, but weights that were rolled back stay refused.
+        engine = (recipe.image,)
+        recipe = replace(recipe, image=first)
     fields = asdict(recipe)
     program = {name: fields[name] for name in (*_OF_RECIPE, *_OF_RESOURCES)}
     options = {name: value for name, value in asdict(serving).items() if name not in _OF_THE_RELEASE}
@@ -65,11 +82,10 @@ def with_digests(rollout: Rollout, submission: Submission, serving: Serving, run
         # Viewers can read the digest, and must not be able to try passwords against it. They cannot read a Secret.
         salt = submission.session.api("GET", f"secrets/serve-{serving.name}")["metadata"]["uid"]
     asked = digest_of_values(program, options, packages, salt, submission.secret_values())
-    settings = submission.session.settings
     # The same tag may be another image.
     unknown = submission.id if serving.options.get("image") and not is_pinned(recipe.image) else ""
     added = (settings.image, settings.gateway_image, settings.domain, settings.variables, settings.claims)
-    circumstances = digest_of_values(added, serving.start_timeout, unknown)
+    circumstances = digest_of_values(added, serving.start_timeout, unknown, *engine)
     return replace(
         rollout,
         asked=asked,

@@ -19,7 +19,7 @@ from mlops_infra.pod.common.api import unchanged_since
 from mlops_infra.pod.contract.endpoints import RECREATE, ROLLING, is_rolled_out, why_unscheduled
 from mlops_infra.pod.contract.jobs import conditions, is_leaving
 from mlops_infra.pod.contract.programs_release import RENEWING, has_older_programs, is_endpoint_outdated
-from mlops_infra.pod.contract.sleep import needs_router
+from mlops_infra.pod.contract.sleep import needs_router, sleep_state
 from mlops_infra.pod.serving.replicas import ready_among, why_broken
 from mlops_infra.pod.serving.switching import annotating, start_watcher, version_of
 
@@ -55,7 +55,9 @@ def renew_endpoint(session: Session, name: str, say: Callable[[str], None], *, r
     start_watcher(session.api, watcher_of(name, session.settings, has_records=False))
     if needs_router(new):
         start_router(session)
-    if replaces:
+    if sleep_state(deployment) == "asleep":
+        say(f"{name} sleeps, so its next request is the first to start a renewed replica")
+    elif replaces:
         say(f"{name} will not answer between the end of its replicas and the start of the new ones")
     steps = [*_change(deployment, new, replaces=replaces), annotating(_BEFORE, json.dumps(old))]
     session.api("PATCH", f"deployments/serve-{name}", steps)

@@ -20,6 +20,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, THIRD, has_helper, is_recreating, is_rolled_out
 from mlops_infra.pod.contract.keys import DEFAULT_ENTRY, caller_of
+from mlops_infra.pod.contract.sleep import sleep_after, sleep_state
 from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, changed_data, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.probation import last_passed
 from mlops_infra.pod.serving.rejections import is_rejected
@@ -66,6 +67,8 @@ def roll_back(
         template = _template_of(deployment, target)
         if replaces := exclude_each_other(present, template) and deployment["spec"]["replicas"] > 0:
             say(f"{name} will not answer between this version's end and the earlier one's start")
+        if sleep_state(deployment) in ("asleep", "waking") and not sleep_after(template):
+            say("the earlier version never sleeps, so it starts now and holds its GPUs, even if a run has to wait")
         steps = switch(template, present, replaces=replaces)
         if (previous := previous_of(deployment)) and version_of(previous) != target:
             steps.append(annotating(THIRD, json.dumps(previous)))

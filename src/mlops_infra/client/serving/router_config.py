@@ -15,6 +15,7 @@ LUA_FILE = "router.lua"
 SEARCHED_MEBIBYTES = 16
 """So much of a body is kept in memory while `model` is looked for. A buffer takes only the memory that it uses."""
 _MOST_HELD = 256
+_MOST_LARGE_OF_STRANGERS = 16
 
 _LUA = r"""
 local routes = nil
@@ -177,6 +178,7 @@ end)
 core.register_action("route_own", {"http-req"}, function(txn)
   local name, path = routes.by_subdomain[subdomain(txn)], txn.sf:path()
   local route = routes.endpoints[name or ""]
+  local only_reads = txn.sf:method() == "GET" or txn.sf:method() == "HEAD"
   if not route then
     return refuse(txn, nil, 404, "There is no such endpoint.")
   elseif #route.replicas > 0 then
@@ -187,9 +189,9 @@ core.register_action("route_own", {"http-req"}, function(txn)
     return refuse_path(txn, route)
   elseif route.is_engine and path == "/v1/models" then
     return list_models(txn, {route.model})
-  elseif route.probes[path] and route.is_sleeping and not route.is_grpc then
+  elseif route.probes[path] and only_reads and route.is_sleeping and not route.is_grpc then
     return reply(txn, 200, '{"state": ' .. quoted(route.state) .. "}")
-  elseif route.probes[path] then
+  elseif route.probes[path] and (only_reads or route.is_grpc) then
     return refuse_for_now(txn, route, name .. " has no ready replica.")
   end
   hold(txn, name)
@@ -207,6 +209,11 @@ core.register_action("admit_shared", {"http-req"}, function(txn)
   elseif not is_engine_path(path) then
     refuse_path(txn, nil)
   end
+  local is_known = has_team_key(txn)
+  for _, name in ipairs(names) do
+    is_known = is_known or has_one_of(txn, routes.endpoints[name].keys, "txn.bearer", "txn.api_key")
+  end
+  txn:set_var("txn.is_stranger", not is_known)
 end)
 
 local function asked_model(txn)
@@ -266,6 +273,8 @@ local LONGEST_HOLD, MOST_HELD, SEARCHED_MEBIBYTES = {hold}, {_MOST_HELD}, {SEARC
 local LOAD, WANTED, ROUTES_FILE = "{LOAD}", "{WANTED}", "{sockets}/{ROUTES_FILE}"
 """
     preflight = "\n  ".join(preflight_rules(" { var(txn.answers_preflight) -m bool }"))
+    refusal = '{"error": {"message": "Too many large requests have no key. Send one, or use the URL of the model."}}'
+    too_many = f"hdr retry-after 30 content-type application/json string '{refusal}'"
     config = f"""\
 global
   nbthread 1
@@ -290,6 +299,9 @@ defaults
 backend {OPEN_TABLE}
   stick-table type integer size 1 expire 10s store conn_cur
 
+backend large_of_strangers
+  stick-table type integer size 1 expire 10s store conn_cur
+
 frontend callers
   bind {bind}
   http-request track-sc0 int(0) table {OPEN_TABLE}
@@ -302,6 +314,11 @@ frontend callers
   http-request set-var(txn.api_key) req.fhdr(x-api-key),sha2(256),hex
   http-request lua.route_own if !is_shared
   http-request lua.admit_shared if is_shared
+  # A public model admits everybody.
+  acl is_small req.hdr_val(content-length) lt 65536
+  acl is_stranger var(txn.is_stranger) -m bool
+  http-request track-sc1 int(0) table large_of_strangers if is_stranger !is_small
+  http-request return status 429 {too_many} if {{ sc1_conn_cur gt {_MOST_LARGE_OF_STRANGERS} }}
   http-request wait-for-body time 5m if is_shared
   http-request set-var(txn.model) req.body,json_query('$.model') if is_shared
   http-request lua.route_shared if is_shared

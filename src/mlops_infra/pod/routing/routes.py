@@ -60,20 +60,23 @@ def _route(situation: Situation, name: str, deployment: Json) -> Json:
     is_engine = is_language_model(template)
     canaries, share = situation.canary_of(name)
     waking = waking_of(deployment)
+    replicas = situation.ready_pods(deployment)
+    # The replicas get a new key only after a while.
+    default_key = entries.get(keys.entry_of(keys.DEFAULT_CALLER, is_old=True)) or entries.get(keys.DEFAULT_ENTRY, b"")
     return {
         "is_engine": is_engine,
         "is_grpc": "GRPC" in template["metadata"]["annotations"].get(ROUTING, ""),
-        "is_public": not told["keys"],
+        "is_public": not (told["keys"] or any(map(keys.are_mounted_in, replicas + canaries))),
         "answers_preflight": bool(told["keys"] or is_engine or told.get("is_model_server")),
         "keys": _digests(entries),
-        "default_key": entries.get(keys.DEFAULT_ENTRY, b"").decode(errors="replace") if is_engine else "",
+        "default_key": default_key.decode(errors="replace") if is_engine else "",
         "model": told.get("model_name") or name,
         "probes": dict.fromkeys(probe_paths(told["health"], is_engine=is_engine), True),
         "may_sleep": bool(sleep_after(template)) or situation.leads_to_router(f"serve-{name}"),
         "is_sleeping": sleep_state(deployment) in ("asleep", "waking"),
         "state": sleep_state(deployment),
         "reason": waking.reason if waking else "its replica is not ready",
-        "replicas": sorted(pod["status"]["podIP"] for pod in situation.ready_pods(deployment)),
+        "replicas": sorted(pod["status"]["podIP"] for pod in replicas),
         "canaries": sorted(pod["status"]["podIP"] for pod in canaries),
         "share": share,
     }

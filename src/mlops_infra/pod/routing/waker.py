@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from dataclasses import replace
 
 from mlops_infra.common.json_types import Json
@@ -14,6 +14,7 @@ from mlops_infra.pod.contract.sleep import ROUTER_LABELS, WAKING, Waking, sleep_
 from mlops_infra.pod.routing.guarantee import Guarantee
 from mlops_infra.pod.routing.situation import OF_DEPLOYMENT, Situation, fewest_replicas, gpus_of
 from mlops_infra.pod.serving.prefetch import prefer_only
+from mlops_infra.pod.serving.replicas import why_broken
 from mlops_infra.pod.serving.switching import annotating
 
 SHORTEST_TURN = 30
@@ -41,6 +42,8 @@ class Waker:
         self._awake_since: dict[str, float] = {}
         self._used: dict[str, float] = {}
         self._unplaced_since: dict[str, float] = {}
+        self._slept_in_vain: dict[str, set[str]] = {}
+        """By Deployment with a waiting replica, the endpoints whose sleep has not given it a place."""
         self._former_borrowers: dict[str, frozenset[str]] = {}
         """By endpoint, the Jobs that borrowed when another endpoint went to sleep for it. That changes nothing."""
 
@@ -91,11 +94,11 @@ class Waker:
             waking = replace(waking, wanted=now)
         pods = situation.pods_of(deployment)
         has_room = deployment["spec"]["replicas"] and any("nodeName" in pod["spec"] for pod in pods)
-        if not has_room and now - waking.wanted > PATIENCE:
+        if not has_room and now - waking.wanted > PATIENCE and name not in situation.released:
             self._sleep(situation, name, "nobody waits for it any more")
         elif not deployment["spec"]["replicas"]:
             return self._wake_if_harmless(situation, name, waking, promised, now)
-        elif has_room and now - waking.since > deployment["spec"]["progressDeadlineSeconds"]:
+        elif has_room and (why_broken(pods) or now - waking.since > deployment["spec"]["progressDeadlineSeconds"]):
             self._note(deployment, None)  # From now on it counts as down.
         else:
             obstacle = why_unscheduled(pods).partition(" preemption:")[0].rstrip(". ")
@@ -134,6 +137,7 @@ class Waker:
             if gpus_of(deployment["spec"]["template"]) and len(placed) < deployment["spec"]["replicas"]:
                 waiting[name] = deployment
         self._unplaced_since = {name: self._unplaced_since.get(name, now) for name in waiting}
+        self._slept_in_vain = {name: self._slept_in_vain.get(name, set()) for name in waiting}
         replicas = [pod for pod in situation.pods if ENDPOINT in pod["metadata"].get("labels", {})]
         if any(gpus_of(pod) and situation.is_ending(pod) for pod in replicas):
             return
@@ -144,30 +148,33 @@ class Waker:
             has_no_gpu = f"Insufficient {resource}" in why_unscheduled(situation.pods_of(deployment))
             if has_no_gpu and (not guarantee or now - self._unplaced_since[name] > _RECLAIM):
                 lacking = max(lacking, 1)
-            if lacking > 0 and self._free(
-                situation, resource, lacking, deployment["metadata"]["labels"][ENDPOINT], now
-            ):
+            claimant = deployment["metadata"]["labels"][ENDPOINT]
+            if slept := self._free(situation, resource, lacking, claimant, now, spared=self._slept_in_vain[name]):
+                self._slept_in_vain[name].update(slept)
                 return
 
     def _guarantee_for(self, deployment: Json) -> Guarantee | None:
         resources = gpus_of(deployment["spec"]["template"])
         return Guarantee.read(self._api, next(iter(resources))) if resources else None
 
-    def _free(self, situation: Situation, resource: str, gpus: int, claimant: str, now: float) -> bool:
-        """Puts endpoints to sleep, the longest unused first, if together they have so many GPUs. Returns whether so."""
+    def _free(
+        self, situation: Situation, resource: str, gpus: int, claimant: str, now: float, *, spared: Iterable[str] = ()
+    ) -> list[str]:
+        """Puts endpoints to sleep, the longest unused first, if together they have so many GPUs. Returns them."""
         chosen = []
-        for name in sorted(self._awake_since.keys() & situation.routed.keys(), key=lambda name: self._used[name]):
+        awake = (self._awake_since.keys() & situation.routed.keys()) - {claimant, *spared}
+        for name in sorted(awake, key=lambda name: self._used[name]):
             deployment = situation.routed[name]
             held = sum(gpus_of(pod).get(resource, 0) for pod in situation.pods_of(deployment))
             has_had_its_turn = now - self._awake_since[name] >= SHORTEST_TURN
-            if gpus > 0 and held and name != claimant and has_had_its_turn and self._idle(situation, name):
+            if gpus > 0 and held and has_had_its_turn and self._idle(situation, name):
                 chosen.append(name)
                 gpus -= held
         if gpus > 0:
-            return False
+            return []
         for name in chosen:
             self._sleep(situation, name, f"{claimant} needs its GPUs")
-        return True
+        return chosen
 
     def _sleep_if_idle(self, situation: Situation, name: str, now: float) -> None:
         if name not in self._awake_since:
