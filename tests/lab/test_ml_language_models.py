@@ -40,6 +40,7 @@ pytestmark = [
         "client/serving/llama_cpp.py",
         "client/serving/model_facts.py",
         "client/serving/model_names.py",
+        "client/serving/model_placement.py",
         "client/serving/vllm.py",
         "pod/serving/first_request.py",
     ),

@@ -323,6 +323,7 @@ class StandInPlatform:
             assert not program.started.is_set() or program.ended.wait(60)
             # In a pod these close with the agent's process.
             os.close(log._file)
+            program._request = lambda _: None  # Its threads end with it too.
             os.close(program._alive)
         pod["status"]["phase"] = "Failed" if code else "Succeeded"
         return code

@@ -180,7 +180,7 @@ def test_the_hint_needs_no_kubeconfig_that_a_new_login_has_deleted(site, tmp_pat
 
 
 def test_inside_a_run_each_request_has_the_present_token(site, tmp_path, monkeypatch):
-    monkeypatch.setattr(api, "_ACCOUNT", tmp_path)
+    monkeypatch.setattr(api, "ACCOUNT_FOLDER", tmp_path)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", NAME)
     monkeypatch.setenv("HTTPS_PROXY", site.proxy)
     session = Session(Login("ada", "ml", "apps", "", {}))

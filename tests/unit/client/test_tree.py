@@ -39,7 +39,9 @@ def test_uncommitted_changes_are_sent_and_tagged(write, commit, git):
     (write({"sub/a": "new", "b": ""}) / "gone").unlink()
     tree = read_tree(root / "sub")
     assert (tree.folder, tree.files) == ("sub", {"sub/a": b"new", "b": b""})
-    assert list(tree.origin().values()) == [git(root, "rev-parse", "HEAD").strip(), "true", "https://example.org/a.git"]
+    commit = git(root, "rev-parse", "HEAD").strip()
+    branch = git(root, "branch", "--show-current").strip()
+    assert list(tree.origin().values()) == [commit, branch, "true", "https://example.org/a.git"]
 
 
 def test_an_ignored_folder_is_its_own_project(write, commit):

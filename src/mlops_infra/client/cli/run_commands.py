@@ -16,11 +16,10 @@ from mlops_infra.errors import InfraError, UsageError
 app = typer.Typer()
 
 
-@app.command()
+# For a declared argument typer would import pydantic, which takes a fifth of this command's time.
+@app.command(context_settings={"allow_extra_args": True}, options_metavar="[OPTIONS] [ID...]")
 def ps(
-    names: list[str] | None = typer.Argument(
-        None, metavar="ID", help="Show or compare these runs, with their parameters and metrics."
-    ),
+    context: typer.Context,
     all_: bool = typer.Option(
         False,
         "--all",
@@ -29,16 +28,19 @@ def ps(
     ),
     as_json: bool = shared.JSON,
 ) -> None:
-    """List runs, notebooks, schedules and endpoints. Shows each run's load, or why it is waiting."""
+    """List runs, notebooks, schedules and endpoints. Shows each run's load, or why it is waiting.
+
+    `mlops ps ID...` shows or compares these runs, with their parameters and metrics.
+    """
     from mlops_infra.client.cli.listing import show_all, show_under_way
 
-    if names:
+    if context.args:
         from mlops_infra.client.cli.reports import show_comparison
 
         if all_:
             raise UsageError("--all takes no ids")
         screen = Screen(as_json=as_json)
-        show_comparison(screen, shared.client(screen).reports(names))
+        show_comparison(screen, shared.client(screen).reports(context.args))
         return
     show = show_all if all_ else show_under_way
     show(Screen(as_json=as_json), shared.session())

@@ -63,8 +63,9 @@ def addon_images(addon: str, versions: Any, parts: Iterable[str] | None = None) 
     `versions` has the attributes of that section. It may be None if these images name no version.
     """
     release, values = addon_files()[addon], {"python": PYTHON}
-    for name in release["versions"] if versions else ():
-        values |= {name: getattr(versions, name), **traits(name, getattr(versions, name))}
+    if versions:
+        for name in release["versions"]:
+            values |= {name: getattr(versions, name), **traits(name, getattr(versions, name))}
     tables = (release["images"][part] for part in (release["images"] if parts is None else parts))
     return {purpose: image.format(**values) for table in tables for purpose, image in table.items()}
 
