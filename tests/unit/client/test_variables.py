@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 from dataclasses import replace
@@ -48,7 +49,9 @@ def env_of(platform, run):
 def test_a_value_in_front_of_a_command(platform, client, typed):
     run = client.run(shlex.split(typed), Options(image="debian"))
     assert "A_TOKEN=... printenv" in run.command
-    assert platform.run_pod(run) == 0 and "marked-t1\n" in "".join(client.logs(run).values())
+    assert platform.run_pod(run) == 0
+    log = "".join(client.logs(run).values())
+    assert re.search(r"^(A_TOKEN=)?\*{3}$", log, re.MULTILINE) and "marked-t1" not in log
     assert_hidden(platform)
 
 
