@@ -198,8 +198,10 @@ def test_a_withdrawn_key(models):
 
 
 def drain(lab):
-    lab("--lab", "hosts", "maintenance", "on", "master-1", "--evict-jobs", "--allow-pod-loss", "--yes", timeout=900)
-    lab("--lab", "hosts", "maintenance", "off", "master-1", "--yes", timeout=900)
+    """`hosts maintenance` refuses the only master, so kubectl evicts the router, the watchers and the replicas."""
+    for label in ("mlops/version", "mlops/watches"):
+        lab.kubectl(f"drain master-1 --delete-emptydir-data --pod-selector {label} --skip-wait-for-delete-timeout 1")
+    lab.kubectl("uncordon master-1")
 
 
 def reboot(lab):
