@@ -200,7 +200,9 @@ def test_a_withdrawn_key(models):
 def drain(lab):
     """`hosts maintenance` refuses the only master, so kubectl evicts the router, the watchers and the replicas."""
     for label in ("mlops/version", "mlops/watches"):
-        lab.kubectl(f"drain master-1 --delete-emptydir-data --pod-selector {label} --skip-wait-for-delete-timeout 1")
+        # The router ends only after the requests that it holds.
+        lab.kubectl(f"drain master-1 --delete-emptydir-data --pod-selector {label} --timeout 10s || true")
+    assert "Terminating" in lab.kubectl("-n vision get pods -l mlops/watches=ROUTER")
     lab.kubectl("uncordon master-1")
 
 
@@ -212,14 +214,14 @@ def reboot(lab):
 
 @pytest.mark.parametrize("event", [drain, reboot])
 def test_one_model_sleeps_and_one_wakes_through(models, event):
-    """The only node takes the router with it, so a caller has to repeat its request."""
+    """A reboot takes the router with it, so a caller has to repeat its request."""
     models.until_all_sleep()
     models.lab.kubectl("taint node master-1 test=sleep:NoSchedule")
     with models.start_asking("chat") as caller:
         models.until("chat", "waking")
         models.lab.kubectl("taint node master-1 test-")
         event(models.lab)
-        caller.communicate(timeout=400)
+        assert answers_of(caller) == ["Paris"] or event is reboot
     wait_until_healthy(models.lab, 600)
     assert models.endpoint("words")["sleep"] == "asleep"
     for name in ("chat", "words"):

@@ -1,5 +1,6 @@
 """Endpoints that sleep: the real waker and the real HAProxy of the router, over a Kubernetes in memory."""
 
+import base64
 import json
 import socket
 import sys
@@ -381,6 +382,15 @@ def test_the_replicas_get_a_key_that_they_have(team, router):
     command[-1] = json.dumps(json.loads(command[-1]) | {"keys": ""})
     router.keep_routes()
     assert router.ask("all-models-apps", "/v1/completions", "team", {"model": "chat"})[1]["key"] == "Bearer of-chat"
+
+
+def test_an_endpoints_own_url_takes_only_its_own_keys_and_passes_them_on(team, router):
+    assert router.ask("chat", "/v1/completions", "team", {"a": 1})[0] == 401
+    password = "Basic " + base64.b64encode(b":of-chat").decode()
+    assert router.ask("chat", "/v1/models", Authorization=password)[0] == 200
+    team.serve("page", public=True)
+    router.keep_routes()
+    assert router.ask("page", "/", "of-the-program")[1]["key"] == "Bearer of-the-program"
 
 
 def test_a_post_is_no_probe(team, router):

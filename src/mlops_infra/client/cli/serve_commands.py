@@ -67,7 +67,7 @@ def serve(
         None,
         "--sleep-after",
         metavar="SPAN|never",
-        help="Free its GPUs and memory after this idle time.",
+        help="Free its GPUs and memory after this idle time, which is 10s or more.",
     ),
     allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
     check: str = typer.Option(

@@ -62,13 +62,22 @@ local function has_team_key(txn)
   return has_one_of(txn, routes.team_keys, "txn.bearer", "txn.api_key")
 end
 
+local function subdomain(txn)
+  return (txn.sf:req_fhdr("host") or ""):lower():match("^[^.:]*")
+end
+
+-- Not from the variable of that name: HAProxy returns false as 0, which is true in Lua.
+local function is_shared(txn)
+  return subdomain(txn) == routes.shared
+end
+
 -- The one URL takes no password, which a browser would also add to the forms of other sites.
 local function may_use(txn, route)
   if route.is_public or has_one_of(txn, route.keys, "txn.bearer") then
     return true
   elseif route.is_engine and has_one_of(txn, route.keys, "txn.api_key") then
     return true
-  elseif txn:get_var("txn.is_shared") then
+  elseif is_shared(txn) then
     return has_team_key(txn)
   end
   return has_one_of(txn, route.keys, "txn.password")
@@ -91,10 +100,6 @@ local function list_models(txn, names)
     table.insert(entries, '{"id": ' .. quoted(name) .. ', "object": "model", "created": 0, "owned_by": "mlops"}')
   end
   reply(txn, 200, '{"object": "list", "data": [' .. table.concat(entries, ", ") .. "]}")
-end
-
-local function subdomain(txn)
-  return (txn.sf:req_fhdr("host") or ""):lower():match("^[^.:]*")
 end
 
 local function refuse_path(txn, route)
@@ -125,7 +130,7 @@ end
 local function pass_on(txn, route)
   local addresses = route.replicas
   -- On an endpoint's own URL the ingress controller has chosen between canary and replicas.
-  if txn:get_var("txn.is_shared") then
+  if is_shared(txn) then
     if #route.canaries > 0 and math.random(100) <= route.share then
       addresses = route.canaries
     end
@@ -170,9 +175,8 @@ core.register_action("identify", {"http-req"}, function(txn)
     return refuse_for_now(txn, nil, "The router is starting.")
   end
   local route = routes.endpoints[routes.by_subdomain[subdomain(txn)] or ""]
-  local is_shared = subdomain(txn) == routes.shared
-  txn:set_var("txn.is_shared", is_shared)
-  txn:set_var("txn.answers_preflight", is_shared or (route ~= nil and route.answers_preflight))
+  txn:set_var("txn.is_shared", is_shared(txn))
+  txn:set_var("txn.answers_preflight", is_shared(txn) or (route ~= nil and route.answers_preflight))
 end)
 
 core.register_action("route_own", {"http-req"}, function(txn)
@@ -228,7 +232,7 @@ end
 core.register_action("route_shared", {"http-req"}, function(txn)
   local model, names = asked_model(txn), usable_models(txn)
   if type(model) ~= "string" then
-    local within = "The body needs `model`, within its first " .. SEARCHED_MEBIBYTES .. " MiB."
+    local within = "The body has to be JSON or a form with `model`, within its first " .. SEARCHED_MEBIBYTES .. " MiB."
     return refuse(txn, nil, 400, within .. " An endpoint's own URL has no such limit.")
   end
   local namesakes = {}
