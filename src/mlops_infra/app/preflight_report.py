@@ -90,6 +90,8 @@ def judged(
         *_api_findings(context, request, phases, plan, seen),
         *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
     )
+    if request.restores and len(cluster.hosts.masters) == 1:  # A restore gives the only master its new address.
+        findings = tuple(finding for finding in findings if not finding.ends_with_reset)
     if not request.follows:  # The plan that follows a removal is made while the node is still there.
         findings += tuple(unnamed_node_findings(cluster, orphans_of(cluster, seen.api).values()))
     orphans = (

@@ -72,3 +72,27 @@ def replace(
     )
     request = flow.request_of(options, allow_result_loss=allow_result_loss)
     return flow.apply(request, terminal, wanted, departed_shape).exit_code
+
+
+@app.command(cls=AllHosts, epilog="Example:  mlops-infra masters move")
+def move(ctx: typer.Context) -> int:
+    """Move a platform of one host to that host's new address.
+
+    First give the machine its new address, and write it into cluster.yaml. This backs up the present state, restores
+    it with new certificates, and says what users have to change. Volumes, grants and endpoints stay.
+
+    Exit codes: as `backup restore`.
+    """
+    from mlops_infra.app.restore.move import Move, Moved, MoveMaster
+    from mlops_infra.ui.backup import steps_of
+    from mlops_infra.ui.backup_restore import restore_views
+    from mlops_infra.ui.move import move_text, moved_shape, moved_text
+    from mlops_infra.ui.terminal import as_text
+
+    options = options_of(ctx)
+    options.refuse_limit("the platform has one host")
+    views = restore_views(verbose=options.verbose)
+    views[Move] = as_text(lambda planned, _: move_text(planned))
+    views[Moved] = as_text(lambda moved, _: moved_text(moved))
+    terminal = flow.terminal_of(options, views)
+    return flow.apply(flow.request_of(options), terminal, MoveMaster(steps_of(terminal.out)), moved_shape).exit_code

@@ -29,7 +29,16 @@ from mlops_infra.operations.evidence import evidence
 from mlops_infra.operations.scripted import done, pending, unknown
 from mlops_infra.render import render
 
-__all__ = ["STATE", "Master", "Restore", "emptied_command", "host_state_script", "keys_script", "rejoined"]
+__all__ = [
+    "STATE",
+    "Master",
+    "Restore",
+    "emptied_command",
+    "etcd_on_loopback_script",
+    "host_state_script",
+    "keys_script",
+    "rejoined",
+]
 
 STATE = "/var/lib/mlops-infra/restore"
 DATA = "/var/lib/etcd"
@@ -135,6 +144,10 @@ class Restore:
     def kubelet(self, name: str) -> Operation:
         return self._operation("kubelet", f"restart the kubelet of {name}", "restore-kubelet", deadline=120)
 
+    def new_address(self, master: Master) -> Operation:
+        title = f"replace the pods that have the old address of {master.name}"
+        return self._operation("moved", title, "restore-moved", deadline=240, node=master.name, address=master.address)
+
     def volumes(self, name: str, seed: Master, storage_class: str) -> Operation:
         """Creates missing directories of the volumes that `storage_class`, a local-path, has on this node.
         `emptied_command` lists them afterwards."""
@@ -210,6 +223,10 @@ def rejoined(join: Operation, node: str) -> Operation:
 def host_state_script() -> bytes:
     """Prints the state of a host before a restore, as lines `key value`."""
     return render("backup/restore-look.sh.j2", state=STATE).encode()
+
+
+def etcd_on_loopback_script() -> bytes:
+    return render("backup/etcd-on-loopback.sh.j2").encode()
 
 
 def keys_script() -> bytes:

@@ -51,7 +51,7 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
     if not plan.replaced_data:
         lines += [*loss_text(plan.loss, manifest.created, style), ""]
     bare = (*plan.bare_balancers, *plan.rebuilt, *plan.rejoined)
-    if bare:
+    if bare and not plan.has_moved:
         lines.append(f"  prepare    {', '.join(bare)}: bare, get the software that `up` installs")
     lines += [
         f"  stop       API server, controllers, scheduler and etcd of {', '.join(plan.masters)}; workers continue",

@@ -58,10 +58,21 @@ from mlops_infra.phases.programs import restore_phases
 from mlops_infra.phases.user_pods import POLICY
 from mlops_infra.transport import Session, Transport
 
-__all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of", "plan_restore", "volumes_on_nodes"]
+__all__ = [
+    "ADDRESS_PHASES",
+    "BARE_PHASES",
+    "RestorePlan",
+    "apply_restore",
+    "emptied",
+    "phases_of",
+    "plan_restore",
+    "volumes_on_nodes",
+]
 
 BARE_PHASES = frozenset({"hosts", "firewall", "firewall-kept", "runtime", "lb", "masters", "restic"})
 """What `up` installs on bare hosts before a cluster can be restored to them."""
+ADDRESS_PHASES = frozenset({"hosts", "firewall", "firewall-kept", "lb"})
+"""What has to know a master's new address before its control plane starts."""
 _SAVES_VOLUMES = "backup.volumes.enabled"
 
 
@@ -101,11 +112,13 @@ class RestorePlan:
     """What the restored platform has for the keys that cluster.yaml omits."""
     new_defaults: tuple[str, ...] = ()
     """The defaults that the bundle's platform lacked, and that the `up` at the end brings."""
+    has_moved: bool = False
+    """Whether the only master is rebuilt because it has a new address. It is not bare."""
 
     @property
     def may_be_to_bare_hosts(self) -> bool:
         """The masters that an interrupted restore has rebuilt are no longer bare."""
-        return self.resumes or set(self.rebuilt) == set(self.masters)
+        return self.resumes or (set(self.rebuilt) == set(self.masters) and not self.has_moved)
 
     @property
     def needs_preparing(self) -> bool:
@@ -151,6 +164,10 @@ def plan_restore(
     if token is None and len(rebuilt) < len(masters):
         # These masters keep their Kubernetes, also where cluster.yaml names none.
         check_versions(manifest, present, str(path))
+    only = cluster.hosts.masters[0]
+    has_moved = len(masters) == 1 and not rebuilt and hosts[only.name].has_moved_to(only.node_address)
+    if has_moved:
+        rebuilt = (only.name,)
     files, ignored = master_files(manifest, cluster) if rebuilt else ((), ())
     replaced = any(one.token == token and one.replaced_data for n in masters for one in hosts[n].restores)
     # Bare masters have no format of their own.
@@ -166,6 +183,7 @@ def plan_restore(
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
         _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
         _has_saved_volumes(context), _endpoints_in(listed or b""), values, _new_defaults(context, listed or b""),
+        has_moved,
     )  # fmt: skip
 
 

@@ -7,6 +7,7 @@ import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from urllib.parse import urlsplit
 
 from mlops_infra.app.backup.bundle import BundleError, Manifest
 from mlops_infra.app.restore.data_loss import DataLoss, compare
@@ -70,11 +71,17 @@ class HostState:
     member: EtcdMember | None = None
     etcd: str = ""
     """ID of the etcd cluster that its member belongs to. Members that lost their data each start a separate one."""
+    joined_as: str = ""
+    """The address in the manifest of its etcd member."""
+    addresses: tuple[str, ...] = ()
 
     @property
     def is_bare(self) -> bool:
         """As a worker: it has no kubelet that joined."""
         return not self.kubelet
+
+    def has_moved_to(self, address: str) -> bool:
+        return self.joined_as not in ("", address)
 
     def is_complete_master(self, ca: str) -> bool:
         return self.kubelet and self.key and self.ca == ca and (self.manifest or self.stopped_manifest)
@@ -110,6 +117,8 @@ def parse_host_state(host: str, output: bytes) -> HostState:
         restores=tuple(restores),
         member=read_member(host, values.get("status", "").encode()),
         etcd=_cluster_id(values.get("status", "")),
+        joined_as=urlsplit(values.get("peer", "")).hostname or "",
+        addresses=tuple(values.get("addresses", "").split()),
     )
 
 

@@ -23,7 +23,14 @@ from mlops_infra.app.platform import Platform, open_platform
 from mlops_infra.app.restore.endpoint_callers import read_callers
 from mlops_infra.app.restore.missing_volumes import Refilled, restore_emptied, restore_missing
 from mlops_infra.app.restore.recover_site import is_config_of, recover_generated, recover_site
-from mlops_infra.app.restore.restore import BARE_PHASES, RestorePlan, apply_restore, emptied, plan_restore
+from mlops_infra.app.restore.restore import (
+    ADDRESS_PHASES,
+    BARE_PHASES,
+    RestorePlan,
+    apply_restore,
+    emptied,
+    plan_restore,
+)
 from mlops_infra.app.restore.restore_preflight import PATIENCE
 from mlops_infra.app.restore.schedules import pause_schedules
 from mlops_infra.app.site.backup_keys import identities
@@ -135,7 +142,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
     def losses(self, platform: Platform, planned: RestorePlan) -> list[Loss]:
         """Bare hosts get packages, and kubeadm starts the kubelets of bare masters."""
         hosts = [*planned.rebuilt, *planned.rejoined]
-        if not hosts:
+        if not hosts or planned.has_moved:
             return []
         seen = platform.look(dict.fromkeys(hosts, frozenset({foreign_work_probe()})))
         return losses_by(Cause.RELOAD, foreign_work_in(seen.facts), hosts)
@@ -151,7 +158,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
             platform = platform.with_context(context, overwrite=True)
         if planned.needs_preparing:
             self.steps.start("prepare")
-            _prepare(platform, person)
+            _prepare(platform, person, ADDRESS_PHASES if planned.has_moved else BARE_PHASES)
         volumes = Refilled()
         if planned.has_volumes:
             self.steps.start("volumes")
@@ -209,13 +216,13 @@ def retried(smoke: Callable[[], SmokeResult], person: Person, *, patience: float
     return result
 
 
-def _prepare(platform: Platform, person: Person) -> None:
+def _prepare(platform: Platform, person: Person, phases: frozenset[str]) -> None:
     """Installs on bare hosts what they need before the cluster can be restored to them. Raises InfraError."""
-    with open_platform(replace(platform.request, phases=BARE_PHASES), person.ask_secret) as bare:
+    with open_platform(replace(platform.request, phases=phases), person.ask_secret) as bare:
         done = change(bare, person, Converge(question=""))
     if done.run.exit_code is not ExitCode.DONE:
         raise InfraError(
-            "the bare hosts could not be prepared: nothing of the cluster was changed",
+            "the hosts could not be prepared: nothing of the cluster was changed",
             details=f"full log: {done.run.directory}",
             cause="What failed is listed above.",
             remedy="Fix it; the same command continues from there.",

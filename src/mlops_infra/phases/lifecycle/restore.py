@@ -44,7 +44,11 @@ def endpoint_phase(restore: Restore, rejoining: tuple[str, ...]) -> Phase:
     """`rejoining`: bare workers; their old Node objects are removed before they join again."""
     ready = frozenset(StepId("restore-api", m.name) for m in restore.masters)
     first = restore.masters[0]
-    step = Step("restore-open", first.name, operations=(restore.absent(first, rejoining),), needs=ready)
+    operations = [restore.absent(first, rejoining)]
+    # Only the only master can move. After an interruption it is no longer known whether it has.
+    if len(restore.masters) == 1:
+        operations.append(restore.new_address(first))
+    step = Step("restore-open", first.name, operations=tuple(operations), needs=ready)
     return Phase("restore-open", "The endpoint", (step,))
 
 

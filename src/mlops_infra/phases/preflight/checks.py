@@ -265,7 +265,7 @@ def _state(
             "refuse",
             f"this master joined as {report.advertised}, and cluster.yaml gives it {host.node_address}",
             "etcd and the certificates of a master keep the address with which it joined",
-            restore
+            f"{restore}; or move the platform to the new address: mlops-infra masters move"
             if len(cluster.hosts.masters) == 1
             else f"{restore}; or let it join again: mlops-infra masters replace {host.name} --allow-reset",
             ends_with_reset=True,
