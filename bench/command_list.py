@@ -124,7 +124,7 @@ NOT_TIMED = {
     "bench/upgrade.py has it": "upgrade apply",
     "bench/machines.py has it": "hosts patch, masters replace",
     "it removes or stops hosts": (
-        "reset, masters remove, workers remove, hosts maintenance on, hosts maintenance off, "
+        "reset, masters remove, masters move, workers remove, hosts maintenance on, hosts maintenance off, "
         "lab up, lab down, lab fail, lab heal, lab reset"
     ),
     "it replaces or deletes the platform's data": (

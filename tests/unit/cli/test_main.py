@@ -227,6 +227,7 @@ def test_every_command_of_the_table_loads_and_has_help_and_all_common_options(
         "workers remove w1",
         "masters remove m1",
         "masters replace m1",
+        "masters move",
         "hosts maintenance on w1",
         "hosts maintenance off w1",
     ],
