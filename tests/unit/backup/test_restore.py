@@ -200,6 +200,16 @@ def test_a_single_working_master_is_a_majority(tmp_path: Path, hosts: Hosts) -> 
         planned(open_site(config), hosts)
 
 
+@pytest.mark.parametrize(("joined_as", "rebuilt"), [("10.0.0.1", ()), ("10.0.0.9", ("m1",))])
+def test_the_only_master_is_rebuilt_at_a_new_address_but_is_no_copy(tmp_path, hosts, joined_as, rebuilt):
+    config = tmp_path / "cluster.yaml"
+    masters = "hosts:\n  masters: [{name: m1, address: 10.0.0.1}]\n"
+    config.write_text("name: demo\nssh: {user: ops}\nversions: {kubernetes: 1.31.4}\n" + masters)
+    hosts.said["m1"] += f"peer https://{joined_as}:2380\n"
+    plan = planned(open_site(config), hosts)
+    assert (plan.rebuilt, plan.has_moved, plan.may_be_to_bare_hosts) == (rebuilt, bool(rebuilt), False)
+
+
 @pytest.mark.parametrize(("stage", "allowed"), [("begun", False), ("replaced", True)])
 def test_an_interrupted_restore_continues_unless_etcd_still_has_its_own_data(
     context: SiteContext, hosts: Hosts, stage: str, allowed: bool
