@@ -41,6 +41,12 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     ),
     endpoint: str = typer.Option("", "--endpoint", metavar="NAME", help="The DNS name or address of the API."),
     pool: str = typer.Option("", "--pool", metavar="FIRST-LAST", help="Addresses for MetalLB."),
+    pod_cidr: str = typer.Option(
+        "", "--pod-cidr", metavar="NETWORK", help="Addresses of pods; default: 10.244.0.0/16."
+    ),
+    service_cidr: str = typer.Option(
+        "", "--service-cidr", metavar="NETWORK", help="Addresses of Services; default: 10.96.0.0/16."
+    ),
     kubernetes: str = typer.Option("", "--kubernetes", metavar="VERSION", help="The Kubernetes version."),
     ml: str = typer.Option("", "--ml", metavar="DOMAIN", help="Add MLflow, S3, a registry and a queue at this domain."),
     gpu: list[str] = typer.Option([], "--gpu", metavar="HOST", help="A node with NVIDIA GPUs (repeatable)."),
@@ -85,14 +91,15 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         "--endpoint": endpoint,
         "--kubernetes": kubernetes,
         "--ml": ml.strip(),
+        "--pod-cidr": pod_cidr,
+        "--service-cidr": service_cidr,
     }
     refuse_invalid(values, {"lb": lb, "master": master, "worker": worker}, pool)
     destination = _destination(backup_to, is_adopting=bool(from_cluster))
     if from_cluster:
         hosts = {"--from-ansible": from_ansible, "--lb": lb, "--master": master, "--worker": worker}
         _refuse_beside("--from-cluster", {**hosts, "--external-lb": external_lb, "--pool": pool})
-        if ml or gpu:
-            raise UsageError("--from-cluster writes only what runs", remedy="add `ml` and `gpu` after the adoption")
+        _refuse_changes(has_ml=bool(ml or gpu), has_ranges=bool(pod_cidr or service_cidr))
         if not user and not may_ask:
             raise UsageError("SSH needs a user", remedy="--user NAME")
         refuse_existing(options.config, force=force)
@@ -122,6 +129,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     answers.lb_settings = {"external": external_lb} if external_lb else answers.lb_settings
     answers.endpoint, answers.kubernetes = endpoint or answers.endpoint, kubernetes or answers.kubernetes
     answers.pool, answers.ml, answers.gpus = pool or answers.pool, ml.strip() or None, gpu
+    answers.pod_cidr = pod_cidr or None
+    answers.service_cidr = service_cidr or None
     answers.store_size = size
     answers.backup_to = destination
     refuse_existing(options.config, force=force)
@@ -191,6 +200,14 @@ def _from_cluster(options: Options, login: Login) -> tuple[Answers, list[Problem
         enter_lab_network()
     terminal = terminal_of(options, {HostKeys: as_note(lambda found, style: keys_text(found.keys, style))})
     return convert_cluster(read_cluster(Site(options.config.absolute(), options.lab), login, terminal), login)
+
+
+def _refuse_changes(*, has_ml: bool, has_ranges: bool) -> None:
+    """Refuses options that would make the file differ from the cluster that is adopted."""
+    if has_ml:
+        raise UsageError("--from-cluster writes only what runs", remedy="add `ml` and `gpu` after the adoption")
+    if has_ranges:
+        raise UsageError("a running cluster keeps its ranges", remedy="leave out --pod-cidr and --service-cidr")
 
 
 def _refuse_beside(source: str, given: dict[str, object]) -> None:

@@ -236,6 +236,20 @@ def test_init_puts_no_haproxy_on_a_master_that_has_another_way_in(here, entrance
 
 
 @pytest.mark.parametrize(
+    ("options", "pods", "services"),
+    [
+        (["--pod-cidr", "172.20.0.0/16", "--service-cidr", "172.21.0.0/20"], "172.20.0.0/16", "172.21.0.0/20"),
+        (["--pod-cidr", "10.96.0.0/16"], "10.96.0.0/16", "10.201.0.0/16"),
+        (["--service-cidr", "172.21.0.0/20"], "10.244.0.0/16", "172.21.0.0/20"),
+    ],
+)
+def test_init_writes_the_given_ranges_and_keeps_the_other_one_out_of_their_way(here, options, pods, services):
+    assert run(["init", "--user", "me", "--master", "10.0.0.3", *options]) == 0
+    network = load_cluster(here / "cluster.yaml").cluster.network
+    assert (network.pod_cidr, network.service_cidr) == (pods, services)
+
+
+@pytest.mark.parametrize(
     "options",
     [["--store-size", "1Ti"], *(["--ml", "ml.example.com", "--store-size", size] for size in ("500", "much", "-1Gi"))],
 )

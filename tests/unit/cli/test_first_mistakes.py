@@ -30,6 +30,8 @@ def test_the_state_is_kept_out_of_git_although_the_file_needs_a_correction(tmp_p
         ("--pool", "192.0.2.100-300"),
         ("--kubernetes", "v1.31.4"),
         ("--ml", "ml example"),
+        ("--pod-cidr", "172.20.0.0/33"),
+        ("--service-cidr", "office"),
     ],
 )
 def test_an_invalid_value_is_refused_before_anything_is_written(tmp_path, capsys, option, value):

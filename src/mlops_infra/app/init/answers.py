@@ -59,6 +59,8 @@ class Answers:
     bastion: dict[str, Any] = field(default_factory=dict)
     endpoint: str | None = None
     pool: str | None = None
+    pod_cidr: str | None = None
+    service_cidr: str | None = None
     kubernetes: str | None = None
     ml: str | None = None
     """The domain of the ML services."""

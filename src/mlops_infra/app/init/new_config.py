@@ -20,7 +20,6 @@ from mlops_infra.model.schema import schema_text
 from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.network import Network
 from mlops_infra.model.sections.pool_ranges import completed, written
-from mlops_infra.model.sections.ranges import IP
 
 __all__ = ["compose", "refuse_existing", "write_cluster_file"]
 
@@ -206,19 +205,23 @@ def _flow(value: Any) -> str:
 
 
 def _network_lines(a: Answers) -> list[str]:
-    """Pod and service networks without addresses of hosts."""
+    """Pod and service networks: the given ones, or else ones that contain no host and do not overlap those."""
     defaults = Network()
     hosts = [ip for h in (*a.lb, *a.masters, *a.workers) if (ip := address_of(h.internal_address or h.address))]
-    pods = _free([defaults.pod_cidr, "10.200.0.0/16", "172.20.0.0/16"], hosts)
-    services = _free([defaults.service_cidr, "10.201.0.0/16", "172.21.0.0/16"], hosts)
+    given = [cidr for cidr in (a.pod_cidr, a.service_cidr) if cidr]
+    taken = [*map(str, hosts), *given]
+    pods = a.pod_cidr or _free([defaults.pod_cidr, "10.200.0.0/16", "172.20.0.0/16"], taken)
+    services = a.service_cidr or _free([defaults.service_cidr, "10.201.0.0/16", "172.21.0.0/16"], taken)
     examples = [
         "backend: vxlan                  # where the network drops foreign addresses, as in clouds",
         "node_cidr: NETWORK              # the network of the hosts; their addresses are checked against it",
     ]
-    ranges = [f"pod_cidr: {pods}", f"service_cidr: {services}"]
+    ranges = [f"pod_cidr: {_text(pods)}", f"service_cidr: {_text(services)}"]
     if (pods, services) == (defaults.pod_cidr, defaults.service_cidr):
         return ["# network:", *(f"#   {line}" for line in examples + ranges)]
     why = "  # The default networks do not fit the addresses of the hosts, so others are used."
+    if given:
+        why = "  # The addresses of pods and Services. The site must not use them for anything else."
     return ["network:", *(f"  # {line}" for line in examples), why, *(f"  {line}" for line in ranges)]
 
 
@@ -233,9 +236,12 @@ def _pool(a: Answers) -> list[str]:
     return [given] if "/" in given and len(ranges) == 1 else [*map(written, ranges)]
 
 
-def _free(networks: list[str], hosts: list[IP]) -> str:
-    """The first network without hosts, or else the first one."""
-    return next((n for n in networks if not any(h in ipaddress.ip_network(n) for h in hosts)), networks[0])
+def _free(networks: list[str], taken: list[str]) -> str:
+    """The first network that overlaps none of the taken addresses and networks, or else the first one."""
+    for network in networks:
+        if not any(ipaddress.ip_network(network).overlaps(ipaddress.ip_network(one, strict=False)) for one in taken):
+            return network
+    return networks[0]
 
 
 def _text(value: str | None) -> str:

@@ -11,7 +11,16 @@ from mlops_infra.app.init.answers import parse_host
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.sections.base import Port
 from mlops_infra.model.sections.pool_ranges import completed
-from mlops_infra.model.sections.values import ClusterName, DnsName, HostOrAddress, NodeName, Reading, UserName, Version
+from mlops_infra.model.sections.values import (
+    Cidr,
+    ClusterName,
+    DnsName,
+    HostOrAddress,
+    NodeName,
+    Reading,
+    UserName,
+    Version,
+)
 
 __all__ = ["refuse_invalid"]
 
@@ -23,6 +32,8 @@ _TYPES: Mapping[str, Any] = {
     "--endpoint": HostOrAddress,
     "--kubernetes": Version,
     "--ml": DnsName,
+    "--pod-cidr": Cidr,
+    "--service-cidr": Cidr,
 }
 _ANY_NETWORK = "0.0.0.0/0"
 """Completes short ranges while the hosts' network is not known."""
