@@ -1,6 +1,7 @@
 import json
 import socket
 import subprocess
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -35,11 +36,16 @@ BARE = "prepared no\nkubeadm no\nlisten 0016\n"
 
 
 def facts_for(cluster: Cluster, reports: dict[str, str] | None = None, **machines: dict[str, Any]) -> dict[str, Facts]:
-    """Good hosts, except: `reports` by host, and fields of the system by host with `_` for `-`."""
+    """Good hosts, except: `reports` by host, and fields of the system by host with `_` for `-`.
+
+    A clock is moved so that GOOD's is the present.
+    """
     found = {}
+    shift = time.time() - GOOD.clock
     for host in cluster.all_hosts:
         own = {"hostname": host.name, "machine_id": f"id-{host.name}", "addresses": (host.node_address,)}
         system = replace(GOOD, **(own | machines.get(host.name.replace("-", "_"), {})))
+        system = replace(system, clock=system.clock + shift)
         (command,) = [p for p in probes(cluster, host) if isinstance(p, Command)]
         found[host.name] = Facts({System(): system, command: CommandFact(0, (reports or {}).get(host.name, BARE))})
     return found

@@ -12,11 +12,11 @@ from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.preflight.ports import NODE_PORTS, Guarded, guarded_ports
 from mlops_infra.render import render
 
-__all__ = ["host_addresses", "rules"]
+__all__ = ["PLUGIN_INTERFACES", "host_addresses", "rules"]
 
 _EARLY_INTERFACES = ("cni-podman*", "nerdctl0")
 """Pods that start before Flannel, such as CoreDNS, join the network of Podman or nerdctl where a host has one."""
-_PLUGIN_INTERFACES = (
+PLUGIN_INTERFACES = (
     "cni*",
     "flannel*",
     "cali*",
@@ -58,7 +58,7 @@ def rules(cluster: Cluster, host: Host) -> str:
         pods=_range(cluster.network.pod_cidr),
         services=_range(cluster.network.service_cidr),
         has_flannel=cluster.network.is_ours,
-        other_interfaces=_EARLY_INTERFACES if cluster.network.is_ours else _PLUGIN_INTERFACES,
+        other_interfaces=_EARLY_INTERFACES if cluster.network.is_ours else PLUGIN_INTERFACES,
     )
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from shlex import quote
-from statistics import median
 from typing import Any
 
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
@@ -23,11 +22,13 @@ from mlops_infra.phases.kubeadm.encryption import encryption_findings
 from mlops_infra.phases.kubeadm.manifests import MANIFESTS, manifest_of
 from mlops_infra.phases.kubeadm.releases import NO_CGROUP_V1, minor_of
 from mlops_infra.phases.kubeadm.undeclared import judge_undeclared
+from mlops_infra.phases.preflight.clocks import clock_findings
 from mlops_infra.phases.preflight.connectivity import tcp_findings, udp_findings
 from mlops_infra.phases.preflight.data_paths import data_paths
 from mlops_infra.phases.preflight.disks import room_findings
 from mlops_infra.phases.preflight.finding import PreflightFinding, Severity
 from mlops_infra.phases.preflight.host_firewall import firewall_findings
+from mlops_infra.phases.preflight.networks import network_findings
 from mlops_infra.phases.preflight.ports import needed_ports, tcp_targets, udp_targets
 from mlops_infra.phases.preflight.report import HostReport, parse_report
 from mlops_infra.phases.preflight.repositories import APT_POLICY
@@ -44,9 +45,6 @@ NEEDS: Mapping[str, tuple[int, int, int]] = {
     "master": (2, 1700, 4096),
     "worker": (1, 1000, 4096),
 }
-_SKEW_WARN, _SKEW_REFUSE = 5.0, 30.0
-"""Seconds between a clock and the median. More than 30 harm etcd and certificates. Less than 5 mean nothing, because a
-busy workstation reads the clocks over a few seconds."""
 
 
 def probes(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
@@ -78,6 +76,7 @@ def judge(
         if report := reports.get(host.name):
             cards[host.name] = report.mac
             found += _source(host, report)
+            found += network_findings(cluster, host, report)
             found += _state(cluster, host, report, adopt=adopt, is_replaced=host.name in replace)
             found += used_findings(cluster, host, report, facts[host.name])
             if report.kubeadm and not has_configuration:
@@ -88,7 +87,7 @@ def judge(
     found += firewall_findings(cluster, reports)
     found += tcp_findings(cluster, reports)
     found += udp_findings(cluster, reports)
-    found += _clocks(systems)
+    found += clock_findings(systems)
     found += _clones(systems, cards)
     found += drift(cluster, api)
     found += encryption_findings(cluster, facts, api)
@@ -334,22 +333,6 @@ def _incomparable(foreign: list[str]) -> PreflightFinding:
         "on a master: kubectl --kubeconfig /etc/kubernetes/admin.conf -n kube-system get configmap kubeadm-config; "
         "with --limit, include a master; if the cluster does not exist any more: kubeadm reset --force on the hosts",
     )
-
-
-def _clocks(systems: Mapping[str, SystemFact]) -> Iterator[PreflightFinding]:
-    if len(systems) < 2:
-        return
-    reference = median(s.clock for s in systems.values())
-    for name, system in systems.items():
-        skew = system.clock - reference
-        if abs(skew) > _SKEW_WARN:
-            yield PreflightFinding(
-                name,
-                "refuse" if abs(skew) > _SKEW_REFUSE else "warn",
-                f"its clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} the others",
-                "time synchronisation is missing, or cannot reach its server",
-                "timedatectl status; chronyc tracking",
-            )
 
 
 def _clones(systems: Mapping[str, SystemFact], cards: Mapping[str, str]) -> Iterator[PreflightFinding]:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from mlops_infra.phases.preflight.file_systems import FileSystem, parse_disks, parse_local_disks
+from mlops_infra.phases.preflight.routes import Route, parse_routes
 
 __all__ = ["Attempt", "HostReport", "parse_report"]
 
@@ -80,6 +81,10 @@ class HostReport:
     """Protocol and number of the ports that Docker publishes. Not read with `security.firewall: false`."""
     has_firewall: bool = False
     """Such a host has the rules of `security.firewall` already."""
+    leased_on: str = ""
+    """The interface with the node's address, if that address has a limited lifetime."""
+    routes: tuple[Route, ...] = ()
+    """The routes of all tables."""
 
 
 def parse_report(stdout: str) -> HostReport:
@@ -121,6 +126,8 @@ def parse_report(stdout: str) -> HostReport:
         docker_networks=tuple((bridge, net) for bridge, net in map(str.split, values.get("docker-network", ()))),
         docker_ports=tuple((protocol, int(port)) for protocol, port in map(str.split, values.get("docker-port", ()))),
         has_firewall="firewall" in values,
+        leased_on="".join(values.get("leased", ())),
+        routes=parse_routes(values.get("route", ())),
     )
 
 
