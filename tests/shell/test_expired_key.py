@@ -1,4 +1,4 @@
-"""`host.accept_expired_keys` with the real gpg and apt. A local server stands in for pkgs.k8s.io."""
+"""`host.accept_expired_keys` with the real apt. A local server stands in for pkgs.k8s.io."""
 
 import hashlib
 import shutil
@@ -64,14 +64,15 @@ server.serve_forever()
 def site(tmp_path, monkeypatch):
     """The repositories as files, and a workstation that reads them."""
 
-    def publish(version, key=None, signer=SIGNER, at=SIGNED):
+    def publish(version, key=None, signer=SIGNER, at=SIGNED, signature_version=4):
         root = tmp_path / f"www/core:/stable:/v{version.rpartition('.')[0]}/deb"
         (root / "amd64").mkdir(parents=True, exist_ok=True)
         deb = Deb("kubeadm", f"{version}-1.1", "stand-in", (KUBEADM,)).write(root / "amd64")
         index = packages_index(root / "amd64").replace("Filename: ./", "Filename: amd64/").encode()
         sums = f"{hashlib.sha256(index).hexdigest()} {len(index)} Packages"
         (root / "Packages").write_bytes(index)
-        (root / "InRelease").write_bytes(signer.clearsign(f"Date: {at:%a, %d %b %Y %T} UTC\nSHA256:\n {sums}", at=at))
+        release = f"Date: {at:%a, %d %b %Y %T} UTC\nSHA256:\n {sums}"
+        (root / "InRelease").write_bytes(signer.clearsign(release, signature_version, at))
         (root / "Release.key").write_bytes(key or signer.public_key(EXPIRY))
         return deb
 
@@ -184,7 +185,7 @@ def test_without_the_setting_the_source_is_the_ordinary_one(site):
     [
         ({"at": datetime(2024, 11, 3, tzinfo=UTC)}, "signed after its key had expired"),
         ({"signer": Signer()}, "not the pinned one"),
-        ({"signer": Signer(), "key": SIGNER.public_key(EXPIRY)}, "could not verify the signature"),
+        ({"signer": Signer(), "key": SIGNER.public_key(EXPIRY)}, "is not signed by the pinned key"),
     ],
 )
 def test_another_signature_is_refused(site, published, refusal):
@@ -198,4 +199,19 @@ def test_a_key_that_is_revoked_later_is_refused_despite_the_stored_index(site):
     assert site.repository("1.34.1").index
     site.publish("1.34.1", key=SIGNER.revoked_key(EXPIRY))
     with pytest.raises(InfraError, match="is revoked"):
+        site.repository("1.34.1")
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_a_workstation_needs_no_gnupg(site, monkeypatch, version):
+    site.publish("1.34.1", signature_version=version)
+    monkeypatch.setenv("PATH", "")
+    assert b"Package: kubeadm" in site.repository("1.34.1").index.packages
+
+
+def test_a_changed_index_is_refused(site, tmp_path):
+    site.publish("1.34.1")
+    (release,) = tmp_path.glob("www/**/InRelease")
+    release.write_bytes(release.read_bytes().replace(b"Oct", b"Nov", 1))
+    with pytest.raises(InfraError, match="is not signed by the pinned key"):
         site.repository("1.34.1")

@@ -10,7 +10,6 @@ import tempfile
 import time
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from datetime import datetime
 from email.utils import formatdate
 from pathlib import Path
 
@@ -27,16 +26,14 @@ _NO_PASSPHRASE = ("--pinentry-mode", "loopback", "--passphrase", "")
 
 @dataclass(frozen=True, slots=True)
 class SigningKey:
-    """The signing key of this mirror, in a separate GNUPGHOME. `at` replaces the clock for key and signatures."""
+    """The signing key of this mirror, in a separate GNUPGHOME."""
 
     home: Path
-    at: datetime | None = None
 
     def _gpg(self, *arguments: str, stdin: bytes = b"", what: str) -> bytes:
-        clock = ("--faked-system-time", f"{self.at.timestamp():.0f}!") if self.at else ()
         with self._short_home() as home:
             return run(
-                ["gpg", "--homedir", home, "--batch", "--no-tty", "--quiet", *clock, *arguments],
+                ["gpg", "--homedir", home, "--batch", "--no-tty", "--quiet", *arguments],
                 stdin=stdin,
                 what=what,
                 deadline=120,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from mlops_infra.mirror.homes import Homes
 from mlops_infra.mirror.progress import MirrorError
-from mlops_infra.mirror.signatures import SignedText, verify
+from mlops_infra.mirror.signatures import verify
 
 __all__ = ["IndexedPackage", "SignedRepository", "parse_index", "pick", "version_key"]
 
@@ -69,13 +69,21 @@ class SignedRepository:
 
     def packages(self, homes: Homes) -> tuple[IndexedPackage, ...]:
         """All packages in the repository. Raises MirrorError if it is not signed with the pinned key."""
-        return tuple(parse_index(self.read_index(homes.document(self.key), homes.document).text))
+        key = homes.document(self.key)
+        release = verify(homes.document(f"{self._base}/InRelease"), key, self.fingerprint, self._base)
+        return tuple(parse_index(self.read_index(release.text, homes.document)))
 
-    def read_index(self, key: bytes, document: Callable[[str], bytes]) -> SignedText:
-        """The verified Packages file. `document` returns what is at a URL. Raises MirrorError."""
-        base = f"{self.root}/{self.release}".rstrip("/")
-        release = verify(document(f"{base}/InRelease"), key, self.fingerprint, base)
-        sums = dict(_sums(release.text))
+    @property
+    def _base(self) -> str:
+        return f"{self.root}/{self.release}".rstrip("/")
+
+    def read_index(self, release: str, document: Callable[[str], bytes]) -> str:
+        """The Packages file that the verified text of InRelease names. Raises MirrorError.
+
+        `document` returns what is at a URL.
+        """
+        base = self._base
+        sums = dict(_sums(release))
         for suffix in (".gz", ""):
             name = self.index + suffix
             if name not in sums:
@@ -86,7 +94,7 @@ class SignedRepository:
                     f"{base}/{name} does not have the digest in InRelease", remedy="run again in a minute"
                 )
             text = gzip.decompress(content) if suffix else content
-            return SignedText(text.decode(), release.signed_at)
+            return text.decode()
         raise MirrorError(f"{base}/InRelease has no {self.index}")
 
     def fetch(self, package: IndexedPackage, homes: Homes, downloads: Path) -> Path:

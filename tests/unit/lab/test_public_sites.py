@@ -1,11 +1,13 @@
 """The stand-in for the public sites, with small made-up contents, against the real clients of each kind of site."""
 
 import json
+import re
 import shutil
 import ssl
 import sys
 import zipfile
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from public_sites.pinned_copy import pinned_package
@@ -13,6 +15,7 @@ from public_sites.server import HOSTS
 from public_sites.sites import PublicSites, debian_sources, lone_namespace
 
 from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN
+from mlops_infra.cli.main import run
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.deb import Deb
 from mlops_infra.mirror.layout import MirrorLayout
@@ -38,6 +41,20 @@ VENDORS = {
     "docker": "https://download.docker.com/linux/debian trixie stable",
     "nvidia": "https://nvidia.github.io/libnvidia-container/stable/deb/amd64 /",
 }
+TUTORIAL = Path(__file__).parents[3] / "docs/tutorials/one-gpu-server.md"
+WRITE_INDEX = """
+import sys
+from pathlib import Path
+from mlops_infra.app.inputs.phase_inputs import phase_context
+from mlops_infra.app.site.context import open_site
+from mlops_infra.phases.host.phase import hosts_phase
+context = open_site(Path(sys.argv[1]))
+(step,) = hosts_phase(context.cluster, phase_context(context)).steps
+(index,) = (one.index for one in step.resources if one.id == "apt-repository:kubernetes")
+Path("Packages").write_bytes(index.packages)
+Path("InRelease").write_bytes(index.release)
+Path("key.asc").write_bytes(index.key)
+"""
 PULL = """
 import sys
 from pathlib import Path
@@ -111,6 +128,30 @@ def test_apt_refuses_the_expired_key(sites, tmp_path):
     errors = [line for line in done.stderr.splitlines() if line.startswith("E:")]
     assert len(errors) == 1 and "pkgs.k8s.io" in errors[0]
     assert "EXPKEYSIG" in done.stderr or "Expired" in done.stderr
+
+
+def test_the_first_tutorial_gets_past_the_expired_key_without_gnupg(sites, tmp_path):
+    expired = replace(sites, address="127.0.0.2", home=tmp_path / "home", has_expired_key=True)
+    shutil.copytree(sites.home / "keys", expired.home / "keys")
+    expired.publish()
+    config = tmp_path / "cluster.yaml"
+    hosts = ["--master", "gpu-1=10.0.0.11", "--gpu", "gpu-1", "--ml", "ml.example.com", "--kubernetes", "1.36.7"]
+    assert run(["-c", str(config), "init", "--user", "ubuntu", *hosts]) == 0
+    (setting,) = re.findall(r"`(host: .*?)`", TUTORIAL.read_text())
+    config.write_text(f"{config.read_text()}{setting}\n")
+    index = tmp_path / "index"
+    index.mkdir()
+    package = pinned_package(expired.pins, tmp_path)
+    environment = expired.environment() | {"PYTHONPATH": str(package), "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    with expired.serving():
+        output(expired, "env", "PATH=", sys.executable, "-c", WRITE_INDEX, config, cwd=index, env=environment)
+        apt = apt_get(expired, tmp_path)
+        (tmp_path / "vendors.list").write_text(f"deb [signed-by={index}/key.asc] file:{index} ./\n")
+        output(expired, *apt, "update", "--error-on=any")
+        assert "kubeadm_1.36.7" in output(expired, *apt, "download", "--print-uris", "kubeadm", cwd=tmp_path)
+    # Debian 13 verifies with sqv, and the other releases with gpgv.
+    output(expired, "gpg", "--homedir", tmp_path, "--dearmor", index / "key.asc")
+    output(expired, "gpgv", "--homedir", tmp_path, "--keyring", index / "key.asc.gpg", index / "InRelease")
 
 
 def test_only_the_copy_with_the_stand_ins_keys_accepts_its_packages(sites, tmp_path):

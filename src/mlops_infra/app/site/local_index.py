@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import hashlib
-import shutil
+from datetime import datetime
 from email.utils import format_datetime
 from pathlib import Path
 
 from mlops_infra.cache import cache_directory
-from mlops_infra.errors import InfraError
-from mlops_infra.mirror.apt_repository import SigningKey
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.homes import Homes
-from mlops_infra.mirror.programs import missing_programs
-from mlops_infra.mirror.signatures import SignedText
 from mlops_infra.mirror.upstream_apt import SignedRepository
+from mlops_infra.phases.host.rsa_signatures import sign_with_new_key, verify_clearsigned
 from mlops_infra.resources import LocalIndex
 
 __all__ = ["local_index"]
@@ -27,13 +24,11 @@ def local_index(uri: str, key: bytes, fingerprint: str) -> LocalIndex:
     """
 
     def make(into: Path) -> None:
-        if missing_programs("gpg", "gpg-agent"):
-            raise InfraError(
-                "`host.accept_expired_keys` needs GnuPG on this machine, to verify the repository's index",
-                remedy="Install it: `apt-get install gnupg`, or on a Mac `brew install gnupg`.",
-            )
         repository = SignedRepository(uri.rstrip("/"), f"{uri}Release.key", fingerprint)
-        _sign(repository.read_index(key, Homes().document), into)
+        document = Homes().document
+        signed = document(f"{repository.root}/InRelease")
+        release, signed_at = verify_clearsigned(signed, key, fingerprint, repository.root)
+        _sign(repository.read_index(release, document).encode(), signed_at, into)
 
     recipe = {"repository": uri, "fingerprint": fingerprint, "key": hashlib.sha256(key).hexdigest()}
     stored = Cache(cache_directory() / "indexes").product("index", recipe, make)
@@ -44,18 +39,15 @@ def local_index(uri: str, key: bytes, fingerprint: str) -> LocalIndex:
     )
 
 
-def _sign(index: SignedText, into: Path) -> None:
-    """Writes the index with a signature by a new key. Its private part is deleted, so it can sign nothing else."""
-    packages = index.text.encode()
+def _sign(packages: bytes, signed_at: datetime, into: Path) -> None:
+    """Writes the index with a signature by a new key. Its private part is not kept, so it can sign nothing else."""
     release = (
         "Origin: mlops-infra\n"
-        f"Date: {format_datetime(index.signed_at, usegmt=True)}\n"
+        f"Date: {format_datetime(signed_at, usegmt=True)}\n"
         f"SHA256:\n {hashlib.sha256(packages).hexdigest()} {len(packages)} Packages\n"
     )
     # With today's date a host whose clock is behind would refuse the signature.
-    signer = SigningKey(into / "gnupg", at=index.signed_at)
-    signer.ensure()
+    signed, key = sign_with_new_key(release, signed_at)
     (into / "Packages").write_bytes(packages)
-    (into / "InRelease").write_bytes(signer.clearsign(release.encode()))
-    (into / "key.asc").write_bytes(signer.armoured())
-    shutil.rmtree(signer.home)
+    (into / "InRelease").write_bytes(signed)
+    (into / "key.asc").write_bytes(key)

@@ -75,7 +75,7 @@ class HostSettings(Section):
     """`exclude`: unattended upgrades skip the packages that this program installs. `leave`: not changed."""
     accept_expired_keys: tuple[Literal["kubernetes"], ...] = ()
     """Public repositories that are still used when their pinned signing key has expired. The workstation then verifies
-    the index with GnuPG, and requires a signature from before the expiry; apt verifies each package against that index.
+    the index, and requires a signature from before the expiry; apt verifies each package against that index.
     It has no effect while the key is valid, or with `mirrors.apt`."""
 
 

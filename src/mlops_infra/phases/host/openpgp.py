@@ -1,6 +1,6 @@
 """Reads the OpenPGP data of apt repositories without gpg: fingerprints, expiry dates, versions of signatures.
 
-Nothing here verifies a signature: apt does that on the host.
+Nothing here verifies a signature: apt does that on the host, and `rsa_signatures` for a key that has expired.
 """
 
 from __future__ import annotations
@@ -15,14 +15,28 @@ from datetime import UTC, datetime, timedelta
 
 from mlops_infra.errors import InfraError
 
-__all__ = ["PublicKey", "check_key", "public_keys", "signature_versions"]
+__all__ = [
+    "CREATED",
+    "PUBLIC_KEY",
+    "SIGNATURE",
+    "USER_ID",
+    "Packet",
+    "PublicKey",
+    "armour",
+    "check_key",
+    "fingerprint_of",
+    "packets_of",
+    "public_keys",
+    "signature_versions",
+    "subpackets",
+]
 
-_SIGNATURE, _PUBLIC_KEY, _USER_ID, _SUBKEY, _USER_ATTRIBUTE = 2, 6, 13, 14, 17
-_CERTIFICATE = (_SIGNATURE, _PUBLIC_KEY, _USER_ID, _SUBKEY, _USER_ATTRIBUTE)
+SIGNATURE, PUBLIC_KEY, USER_ID, _SUBKEY, _USER_ATTRIBUTE = 2, 6, 13, 14, 17
+_CERTIFICATE = (SIGNATURE, PUBLIC_KEY, USER_ID, _SUBKEY, _USER_ATTRIBUTE)
 """Packets that a public key consists of (RFC 9580, section 10.1)."""
 _OVER_USER_ID, _OVER_KEY = (0x10, 0x11, 0x12, 0x13), 0x1F
 """Types of signatures by which a key states its own properties."""
-_CREATED, _KEY_LIFETIME, _ISSUER = 2, 9, 16
+CREATED, _KEY_LIFETIME, _ISSUER = 2, 9, 16
 """Types of signature subpackets (RFC 9580, section 5.2.3.7)."""
 
 
@@ -66,26 +80,28 @@ def check_key(armoured: bytes, fingerprint: str | None, source: str) -> bytes:
             cause="The repository changed its key, or a proxy replaced it on the way.",
             remedy="Compare the fingerprint with the project's documentation before you trust the new key.",
         )
-    return _armour(b"".join(packet.raw for packet in packets))
+    return armour(b"".join(packet.raw for packet in packets), "PUBLIC KEY BLOCK")
 
 
 def signature_versions(signed: bytes) -> frozenset[int]:
     """Versions of the signatures in a clear-signed document such as InRelease. Raises ValueError where it has none."""
-    versions = frozenset(p.body[0] for p in _packets_of(signed, "SIGNATURE") if p.tag == _SIGNATURE and p.body)
+    versions = frozenset(p.body[0] for p in packets_of(signed, "SIGNATURE") if p.tag == SIGNATURE and p.body)
     if not versions:
         raise ValueError("no OpenPGP signature")
     return versions
 
 
 @dataclass(frozen=True, slots=True)
-class _Packet:
+class Packet:
+    """A packet of OpenPGP data. `tag` is its type."""
+
     tag: int
     body: bytes
     raw: bytes
     """Header and body, as they were read."""
 
 
-def _read(armoured: bytes) -> tuple[list[_Packet], tuple[PublicKey, ...]]:
+def _read(armoured: bytes) -> tuple[list[Packet], tuple[PublicKey, ...]]:
     packets = _certificate(armoured)
     try:
         return packets, tuple(_described(packets))
@@ -93,9 +109,9 @@ def _read(armoured: bytes) -> tuple[list[_Packet], tuple[PublicKey, ...]]:
         raise ValueError("a damaged signature in the key") from error
 
 
-def _certificate(armoured: bytes) -> list[_Packet]:
-    packets = [p for p in _packets_of(armoured, "PUBLIC KEY BLOCK") if p.tag in _CERTIFICATE]
-    keys = [p for p in packets if p.tag == _PUBLIC_KEY]
+def _certificate(armoured: bytes) -> list[Packet]:
+    packets = [p for p in packets_of(armoured, "PUBLIC KEY BLOCK") if p.tag in _CERTIFICATE]
+    keys = [p for p in packets if p.tag == PUBLIC_KEY]
     if not keys:
         raise ValueError("no OpenPGP public key in ASCII armour")
     if other := {p.body[:1] for p in keys} - {b"\x04"}:
@@ -103,17 +119,22 @@ def _certificate(armoured: bytes) -> list[_Packet]:
     return packets
 
 
-def _described(packets: list[_Packet]) -> Iterator[PublicKey]:
+def _described(packets: list[Packet]) -> Iterator[PublicKey]:
     """Each primary key with the expiry that its newest self-signature states."""
-    starts = [at for at, p in enumerate(packets) if p.tag == _PUBLIC_KEY]
+    starts = [at for at, p in enumerate(packets) if p.tag == PUBLIC_KEY]
     for start, end in zip(starts, [*starts[1:], len(packets)], strict=True):
         body = packets[start].body
-        # SHA-1 only names a version 4 key (RFC 9580, section 5.5.4.2); it does not protect it.
-        named = hashlib.sha1(b"\x99" + len(body).to_bytes(2, "big") + body, usedforsecurity=False)
-        lifetimes = [_lifetime(p.body, named.digest()[-8:]) for p in packets[start:end] if p.tag == _SIGNATURE]
+        fingerprint = fingerprint_of(body)
+        lifetimes = [_lifetime(p.body, fingerprint[-8:]) for p in packets[start:end] if p.tag == SIGNATURE]
         _, seconds = max((found for found in lifetimes if found), default=(0, 0))
         created = datetime.fromtimestamp(int.from_bytes(body[1:5], "big"), UTC)
-        yield PublicKey(named.hexdigest().upper(), created + timedelta(seconds=seconds) if seconds else None)
+        yield PublicKey(fingerprint.hex().upper(), created + timedelta(seconds=seconds) if seconds else None)
+
+
+def fingerprint_of(key: bytes) -> bytes:
+    """Returns the fingerprint for the body of a key's packet."""
+    # SHA-1 only names a version 4 key (RFC 9580, section 5.5.4.2); it does not protect it.
+    return hashlib.sha1(b"\x99" + len(key).to_bytes(2, "big") + key, usedforsecurity=False).digest()
 
 
 def _lifetime(signature: bytes, key_id: bytes) -> tuple[int, int] | None:
@@ -121,16 +142,17 @@ def _lifetime(signature: bytes, key_id: bytes) -> tuple[int, int] | None:
     if len(signature) < 6 or signature[0] != 4 or signature[1] not in (*_OVER_USER_ID, _OVER_KEY):
         return None
     end = 6 + int.from_bytes(signature[4:6], "big")
-    hashed = dict(_subpackets(signature[6:end]))
-    unhashed = dict(_subpackets(signature[end + 2 : end + 2 + int.from_bytes(signature[end : end + 2], "big")]))
+    hashed = dict(subpackets(signature[6:end]))
+    unhashed = dict(subpackets(signature[end + 2 : end + 2 + int.from_bytes(signature[end : end + 2], "big")]))
     if {**unhashed, **hashed}.get(_ISSUER, key_id) != key_id:
         return None  # Another person certified the key.
     if signature[1] == _OVER_KEY and _KEY_LIFETIME not in hashed:
         return None  # It states something else, such as who may revoke the key.
-    return int.from_bytes(hashed.get(_CREATED, b""), "big"), int.from_bytes(hashed.get(_KEY_LIFETIME, b""), "big")
+    return int.from_bytes(hashed.get(CREATED, b""), "big"), int.from_bytes(hashed.get(_KEY_LIFETIME, b""), "big")
 
 
-def _subpackets(data: bytes) -> Iterator[tuple[int, bytes]]:
+def subpackets(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """The type and content of each subpacket of a signature. Raises IndexError."""
     at = 0
     while at < len(data):
         length, at = _length(data, at, last_of_two=254)
@@ -140,7 +162,7 @@ def _subpackets(data: bytes) -> Iterator[tuple[int, bytes]]:
         at += length
 
 
-def _packets_of(text: bytes, kind: str) -> Iterator[_Packet]:
+def packets_of(text: bytes, kind: str) -> Iterator[Packet]:
     """The packets of all armoured blocks of this kind."""
     block = rf"-----BEGIN PGP {kind}-----\r?\n(?:[^\r\n]+: [^\r\n]*\r?\n)*\r?\n(.*?)-----END PGP {kind}-----"
     for found in re.finditer(block, text.decode("ascii", "replace"), re.DOTALL):
@@ -151,7 +173,7 @@ def _packets_of(text: bytes, kind: str) -> Iterator[_Packet]:
             raise ValueError("the ASCII armour is damaged") from error
 
 
-def _packets(data: bytes) -> Iterator[_Packet]:
+def _packets(data: bytes) -> Iterator[Packet]:
     start = 0
     while start < len(data):
         head = data[start]
@@ -166,7 +188,7 @@ def _packets(data: bytes) -> Iterator[_Packet]:
             length, at = int.from_bytes(data[start + 1 : start + 1 + size], "big"), start + 1 + size
         if at + length > len(data):
             raise IndexError("a packet that is cut off")
-        yield _Packet(tag, data[at : at + length], data[start : at + length])
+        yield Packet(tag, data[at : at + length], data[start : at + length])
         start = at + length
 
 
@@ -182,12 +204,12 @@ def _length(data: bytes, at: int, *, last_of_two: int) -> tuple[int, int]:
     raise IndexError("a packet of partial length")
 
 
-def _armour(data: bytes) -> bytes:
+def armour(data: bytes, kind: str) -> bytes:
+    """Returns packets as a block of ASCII armour, of a kind such as `SIGNATURE`."""
     text = base64.b64encode(data).decode()
     lines = [text[at : at + 64] for at in range(0, len(text), 64)]
     lines.append("=" + base64.b64encode(_crc24(data).to_bytes(3, "big")).decode())
-    head, foot = "-----BEGIN PGP PUBLIC KEY BLOCK-----", "-----END PGP PUBLIC KEY BLOCK-----"
-    return "\n".join((head, "", *lines, foot, "")).encode()
+    return "\n".join((f"-----BEGIN PGP {kind}-----", "", *lines, f"-----END PGP {kind}-----", "")).encode()
 
 
 def _crc24(data: bytes) -> int:
