@@ -112,6 +112,7 @@ def parse_options(words: Sequence[str]) -> argparse.Namespace:
         help="the proxy to the internet (default: $https_proxy)",
     )
     add("--ca", type=existing_file, metavar="FILE", help="the CA of a proxy that inspects TLS, in PEM format")
+    add("--no-vllm", action="store_true", help="do not try vLLM, whose image takes 30 GiB of the disk")
     add(
         "--set",
         type=parse_setting,
@@ -215,7 +216,7 @@ class Proof:
         }
         checks = {
             "smoke --full": lambda: self.tool("smoke", "--full"),
-            "smoke --ml": lambda: self.tool("smoke", "--ml"),
+            "smoke --ml": self.smoke_ml,
             "doctor": self.doctor,
             "an empty plan": lambda: self.tool("plan"),
         }
@@ -313,6 +314,12 @@ class Proof:
         staged = self.folder / "hosts"
         staged.write_text(with_names(Path("/etc/hosts").read_text(), self.address, self.options.domain))
         self.as_root("cp", staged, "/etc/hosts")
+
+    def smoke_ml(self) -> None:
+        if self.options.no_vllm:
+            self.tool("smoke", "--ml")
+        else:
+            self.tool("smoke", "--ml", "--vllm")
 
     def doctor(self) -> None:
         deadline = time.monotonic() + DOCTOR_SECONDS

@@ -26,6 +26,7 @@ pytestmark = [
         "addons/queue/programs/teams.py",
         "addons/queue/programs/usage.py",
         "client/base/gpus.py",
+        "client/self_test_gpus.py",
         "docs/how-to/queue.md",
         "kube/guarantees.py",
         "pod/node_cache/data.py",
@@ -171,13 +172,19 @@ def test_a_served_model_gets_its_gpu_and_never_borrows(lab, ada, sam, record_pro
 def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada):
     lab("mirror", "add", "--package", "six", timeout=600)
     login = (ada.home / "login.json").read_text()
-    done = ada.run("mlops-infra", "--lab", "smoke", "--ml", "--json", timeout=1200)
+    done = ada.run("mlops-infra", "--lab", "smoke", "--ml", "--vllm", "--json", timeout=1200)
     report = json.loads(done.stdout)
     assert "grant expires" not in done.stderr
     assert {check["id"]: check["result"] for check in report["checks"]} == {
         **dict.fromkeys(("ml.login", "ml.run", "ml.resume", "ml.serve"), "ok"),
-        **dict.fromkeys(("ml.cuda.worker-1", "ml.cuda.worker-2"), "skipped"),
+        **{
+            f"ml.{check}.{host}": "skipped"
+            for check in ("cuda", "dataloader", "compile", "all-reduce")
+            for host in ("worker-1", "worker-2")
+        },
+        "ml.vllm": "skipped",
     }
+    assert all("stand-in" in check["details"] for check in report["checks"] if check["id"].startswith("ml.cuda"))
     assert any("worker-3" in note and "containerd://" in note for note in report["notes"])
     assert not left_by_smoke(lab) and (ada.home / "login.json").read_text() == login
 

@@ -18,7 +18,10 @@ def smoke(
         False, "--full", help="Also test an ML service, a volume, metrics, monitoring; on every node."
     ),
     ml: bool = typer.Option(
-        False, "--ml", help="Instead run, resume and serve a program with mlops, and compute on each GPU host."
+        False, "--ml", help="Instead run, resume and serve a program with mlops, and train on each GPU host."
+    ),
+    vllm: bool = typer.Option(
+        False, "--vllm", help="With --ml: also serve a tiny model on vLLM, whose image takes 30 GiB on a GPU host."
     ),
 ) -> int:
     """Test DNS, pods, Services, LoadBalancer and Ingress with real traffic.
@@ -35,12 +38,14 @@ def smoke(
         raise UsageError(
             "--ml and --full are separate tests", remedy="mlops-infra smoke --full; mlops-infra smoke --ml"
         )
+    if vllm and not ml:
+        raise UsageError("--vllm is a part of --ml", remedy="mlops-infra smoke --ml --vllm")
     terminal = flow.terminal_of(options, {})
     site = open_running_site(options.config, terminal.ask_secret, lab=options.lab)
     if ml:
         from mlops_infra.cli.smoke_ml import smoke_test_of_ml
 
-        done = smoke_test_of_ml(options, site.cluster, terminal.note)
+        done = smoke_test_of_ml(options, site.cluster, terminal.note, vllm=vllm)
     else:
         done = smoke_test(site, terminal, limit=options.limit, full=full)
     terminal.out.text(smoke_text(done, terminal.out.style))

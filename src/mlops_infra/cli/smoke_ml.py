@@ -28,6 +28,7 @@ from mlops_infra.app.smoke.result import Result, SmokeCheck
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import Options
 from mlops_infra.client.self_test import NAME, SelfTest, SkippedError
+from mlops_infra.client.self_test_gpus import GpuTest
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.registry import addons
@@ -36,24 +37,28 @@ from mlops_infra.ui.terminal import silent
 _URL_LOGIN = re.compile(r"(?<=://)[^/\s]+@")
 
 
-def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], None]) -> SmokeResult:
-    """Runs, resumes and serves a small program, and computes on each GPU host that `--limit` leaves."""
+def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], None], *, vllm: bool) -> SmokeResult:
+    """Runs, resumes and serves a small program, and tries PyTorch on each GPU host that `--limit` leaves."""
     if not cluster.workbench.enabled:
         remedy = "Set `workbench: {enabled: true}` in cluster.yaml, and run: mlops-infra up"
         raise UsageError("--ml tests the command mlops, which this platform does not offer", remedy=remedy)
     gpu_hosts = _gpu_hosts(cluster, options.limit)
     if shutil.which("git") is None:
         raise UsageError("--ml runs the command mlops, which needs git", remedy="Install git on this machine.")
+    # The grant outlasts the time limits of all checks, and expires if it cannot be revoked.
+    span = timedelta(hours=1 + 2 * len(gpu_hosts))
+    if vllm:
+        span += timedelta(hours=1)
     began, checks, left_behind = time.monotonic(), list[SmokeCheck](), list[str]()
     try:
         with (
             ended_by_sigterm(),
             TemporaryDirectory() as temporary,
-            _granted(options, Path(temporary), len(gpu_hosts), left_behind) as grant,
+            _granted(options, Path(temporary), span, left_behind) as grant,
         ):
             test = SelfTest(Path(temporary) / NAME, grant, lambda text: note(f"  {_URL_LOGIN.sub('', text)}"))
             try:
-                for id_, title, check in _planned(test, gpu_hosts):
+                for id_, title, check in _planned(test, gpu_hosts, vllm=vllm):
                     note(f"· {title}")
                     checks.append(_outcome(id_, title, check))
             finally:
@@ -89,7 +94,7 @@ def _gpu_hosts(cluster: Cluster, limit: Sequence[str]) -> list[str]:
     return [name for name in names if not limit or name in limit]
 
 
-def _planned(test: SelfTest, gpu_hosts: Sequence[str]) -> list[tuple[str, str, Callable[[], str]]]:
+def _planned(test: SelfTest, gpu_hosts: Sequence[str], *, vllm: bool) -> list[tuple[str, str, Callable[[], str]]]:
     """Returns the id, the title and the function of each check."""
     planned: list[tuple[str, str, Callable[[], str]]] = [
         ("ml.login", "a user logs in", test.log_in),
@@ -97,10 +102,18 @@ def _planned(test: SelfTest, gpu_hosts: Sequence[str]) -> list[tuple[str, str, C
         ("ml.resume", "a second run resumes from that file", test.resume),
         ("ml.serve", "an endpoint serves the result", test.serve),
     ]
+    gpus = GpuTest(test)
     for name in gpu_hosts:
-        planned.append((f"ml.cuda.{name}", f"PyTorch computes on a GPU of {name}", partial(test.compute_on, name)))
+        planned += [
+            (f"ml.cuda.{name}", f"PyTorch computes on a GPU of {name}", partial(gpus.compute_on, name)),
+            (f"ml.dataloader.{name}", f"a DataLoader's workers feed a GPU of {name}", partial(gpus.load_on, name)),
+            (f"ml.compile.{name}", f"torch.compile works on {name}", partial(gpus.compile_on, name)),
+            (f"ml.all-reduce.{name}", f"an all-reduce spans all GPUs of {name}", partial(gpus.all_reduce_on, name)),
+        ]
     if not gpu_hosts:
         planned.append(("ml.cuda", "PyTorch computes on a GPU", _no_gpu_host))
+    if vllm:
+        planned.append(("ml.vllm", "vLLM serves a tiny model", gpus.serve_on_vllm))
     return planned
 
 
@@ -124,13 +137,11 @@ def _outcome(id_: str, title: str, check: Callable[[], str]) -> SmokeCheck:
 
 
 @contextmanager
-def _granted(options: Options, folder: Path, gpu_hosts: int, left_behind: list[str]) -> Iterator[Path]:
+def _granted(options: Options, folder: Path, span: timedelta, left_behind: list[str]) -> Iterator[Path]:
     """Yields the file of a new grant. Meanwhile this process stores its login apart from that of `mlops login`."""
     views = dict.fromkeys((Grant, Granted, Revocation, Revoked), silent)
     terminal = flow.terminal_of(replace(options, yes=True), views)
     request, file = Request(options.config, options.lab), folder / "grant"
-    # It outlasts the time limits of all checks, and expires if it cannot be revoked.
-    span = timedelta(hours=1 + gpu_hosts)
     with open_platform(request, terminal.ask_secret) as opened:
         cluster = opened.cluster
         team = "" if cluster.access.operator_namespaces else next(iter(cluster.team_names), "")

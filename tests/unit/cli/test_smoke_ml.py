@@ -6,7 +6,8 @@ import pytest
 
 from mlops_infra.app.smoke.result import Result
 from mlops_infra.cli.smoke_ml import _outcome, _planned, _versions
-from mlops_infra.client.self_test import SelfTest, gpu_option_for
+from mlops_infra.client.self_test import SelfTest
+from mlops_infra.client.self_test_gpus import gpu_resource_of
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
 from mlops_infra.model.load import load_cluster
@@ -34,7 +35,7 @@ def test_the_end_of_a_long_log_is_kept():
 def test_a_failed_login_is_reported_and_a_missing_gpu_check_is_named(tmp_path, monkeypatch):
     monkeypatch.setenv("MLOPS_HOME", str(tmp_path / "home"))
     test = SelfTest(tmp_path / "project", tmp_path / "no-grant", print)
-    report = {id_: _outcome(id_, title, check) for id_, title, check in _planned(test, [])}
+    report = {id_: _outcome(id_, title, check) for id_, title, check in _planned(test, [], vllm=False)}
     assert [check.result for check in report.values()] == [Result.FAILED, *[Result.SKIPPED] * 4]
     assert "mlops-infra ml status" in report["ml.login"].remedy and "no host has `gpu`" in report["ml.cuda"].details
     assert test.clean_up() == []
@@ -55,10 +56,10 @@ def taint(key, effect="NoSchedule"):
 @pytest.mark.parametrize(
     ("spec", "ready", "resource", "result", "details"),
     [
-        ({}, "True", "nvidia.com/gpu", Result.OK, "1"),
-        ({}, "True", "nvidia.com/gpu.shared", Result.OK, "shared:1"),
-        (taint("nvidia.com/gpu"), "True", "nvidia.com/gpu", Result.OK, "1"),
-        (taint("old", "PreferNoSchedule"), "True", "nvidia.com/gpu", Result.OK, "1"),
+        ({}, "True", "nvidia.com/gpu", Result.OK, "nvidia.com/gpu"),
+        ({}, "True", "nvidia.com/gpu.shared", Result.OK, "nvidia.com/gpu.shared"),
+        (taint("nvidia.com/gpu"), "True", "nvidia.com/gpu", Result.OK, "nvidia.com/gpu"),
+        (taint("old", "PreferNoSchedule"), "True", "nvidia.com/gpu", Result.OK, "nvidia.com/gpu"),
         (taint("lab"), "True", "nvidia.com/gpu", Result.SKIPPED, "the taint lab keeps all runs of mlops off gpu-1"),
         ({"unschedulable": True}, "Unknown", "nvidia.com/gpu", Result.SKIPPED, "gpu-1 is out of service"),
         ({}, "Unknown", "nvidia.com/gpu", Result.FAILED, "gpu-1 is not Ready"),
@@ -68,5 +69,5 @@ def taint(key, effect="NoSchedule"):
 def test_a_gpu_host_is_asked_for_what_it_offers(spec, ready, resource, result, details):
     status = {"conditions": [{"type": "Ready", "status": ready}], "allocatable": {resource: "2"}}
     node = Node({"metadata": {"name": "gpu-1"}, "spec": spec, "status": status})
-    outcome = _outcome("ml.cuda.gpu-1", "a GPU", lambda: gpu_option_for(node))
+    outcome = _outcome("ml.cuda.gpu-1", "a GPU", lambda: gpu_resource_of(node))
     assert (outcome.result, outcome.details) == (result, details)

@@ -1,11 +1,9 @@
 """Whether installed frameworks can use the GPUs. Each is a stand-in with the files in which the real one says so."""
 
 import subprocess
-from unittest.mock import Mock
 
 import pytest
 
-from mlops_infra.client.self_test import SelfTest
 from mlops_infra.pod.common.program import GPU_QUERY
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.recipe import Recipe
@@ -135,15 +133,3 @@ def test_a_driver_that_cannot_tell_the_capability_is_still_known(write):
     (folder / "nvidia-smi").chmod(0o755)
     report = subprocess.check_output(["/bin/sh", "-c", GPU_QUERY], env={"PATH": str(folder)}, text=True)
     assert gpus_in(report) == [Gpu(470, None, "K80")]
-
-
-@pytest.mark.parametrize(("report", "package"), [(V100, "torch<2.11"), (L4, "torch")])
-def test_the_smoke_test_takes_the_torch_that_fits(tmp_path, monkeypatch, report, package):
-    monkeypatch.setattr("mlops_infra.client.self_test.Client", Mock())
-    monkeypatch.setattr("mlops_infra.client.self_test.gpu_option_for", lambda node: "1")
-    test = SelfTest(tmp_path / "project", tmp_path / "grant", print)
-    test._client.session.api.return_value = {}
-    test._first = Mock()
-    test._output_on = Mock(return_value=report)
-    test.compute_on("gpu-1")
-    assert test._output_on.call_args.args[2].packages == [package]

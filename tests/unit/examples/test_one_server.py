@@ -69,6 +69,12 @@ def test_the_exit_code_is_0_when_all_steps_pass(run_with, tmp_path):
     assert run_with("true", "--yes") == 0 and results(tmp_path) == {}
 
 
+@pytest.mark.parametrize(("words", "command"), [((), "smoke --ml --vllm"), (("--no-vllm",), "smoke --ml")])
+def test_vllm_is_tried_unless_it_is_left_out(run_with, tmp_path, words, command):
+    run_with("true", "--yes", *words)
+    assert f"$ mlops-infra {command}\n" in (tmp_path / "report.md").read_text()
+
+
 def test_a_failed_check_does_not_stop_the_others(run_with, tmp_path):
     assert run_with('case "$*" in "smoke --full" | plan) exit 2 ;; esac', "--yes") == 1
     assert results(tmp_path) == {"smoke --full": "FAILED", "an empty plan": "FAILED"}
