@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 from sandbox import Sandbox, needs_root
 
+from mlops_infra.core import Unit
 from mlops_infra.operations.removal import leftovers, reset_host
+from mlops_infra.resources import SwapOff
 
 pytestmark = needs_root
 
@@ -51,6 +53,8 @@ def test_only_what_belongs_to_the_platform_is_gone(used: Sandbox) -> None:
     assert used.run("cat /etc/fstab") == "/dev/sda2 none swap sw 0 0\n"
     log = used.run("cat /tmp/log").splitlines()
     assert "systemctl -q disable --now haproxy" in log
+    (unmask,) = (line for line in log if " unmask " in line)
+    assert {probe.name for probe in SwapOff().probes() if isinstance(probe, Unit)} <= set(unmask.split())
     assert "systemctl -q disable --now containerd" not in log, "its configuration is not ours"
     reset(used)
 

@@ -75,6 +75,7 @@ _PLACES: tuple[tuple[str, tuple[Handler, ...]], ...] = (
     (r"/etc/modules-load\.d/mlops-infra[^/]*", ()),
     (r"/etc/sysctl\.d/[^/]*mlops-infra[^/]*", (_SYSCTL,)),
     (r"/etc/(systemd/network|NetworkManager/conf\.d)/[^/]*mlops-infra[^/]*", ()),
+    (r"/etc/systemd/sleep\.conf\.d/mlops-infra[^/]*", ()),
     (r"/etc/systemd/timesyncd\.conf\.d/mlops-infra[^/]*", (_restart("systemd-timesyncd.service"),)),
     (r"/etc/chrony/sources\.d/mlops-infra[^/]*|/etc/default/chrony", (_restart("chrony.service"),)),
     (r"/etc/haproxy/haproxy\.cfg", (_STOP_HAPROXY,)),

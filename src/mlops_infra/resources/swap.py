@@ -27,13 +27,14 @@ _FSTAB = "/etc/fstab"
 _ZRAM_GENERATOR = "/usr/lib/systemd/system-generators/zram-generator"
 _ZRAM_CONF = "/etc/systemd/zram-generator.conf"
 _ZRAM_OFF = "# No devices: swap is off on Kubernetes nodes. Written by mlops-infra.\n"
-_MASKED = ("swap.target", "zramswap.service")
+_MASKED = ("swap.target", "zramswap.service", "zram-config.service", "dphys-swapfile.service", "swapspace.service")
 
 
 @dataclass(frozen=True, slots=True)
 class SwapOff:
     """No swap now and after a reboot: active fstab lines of type `swap` are commented out, swap.target is masked (it
-    also starts GPT partitions and .swap units), and no zram devices are created."""
+    also starts GPT partitions and .swap units), no zram devices are created, and the services that make swap are
+    masked."""
 
     id = "swap"
     title = "swap off"
@@ -83,7 +84,8 @@ class SwapOff:
             reasons.append(f"{', '.join(wrong)} not masked")
             lines += [transition(n, "not masked", "masked") for n in wrong]
             stop = "".join(f"systemctl stop {n} || :\n" for n in wrong if n.endswith(".service"))
-            actions.append(Shell("mask swap units", f"{stop}systemctl -q mask {' '.join(wrong)}\n"))
+            # A service that stops moves its swap back into memory, which takes as long as swapoff.
+            actions.append(Shell("mask swap units", f"{stop}systemctl -q mask {' '.join(wrong)}\n", deadline=600))
 
 
 def without_swap(fstab: str) -> str:

@@ -26,6 +26,7 @@ ADDED = {
     "directory:/var/lib/mlops-infra",
     "file:/etc/apt/apt.conf.d/52mlops-infra",
     "file:/etc/needrestart/conf.d/mlops-infra.conf",
+    "file:/etc/needrestart/conf.d/mlops-infra-nvidia.conf",
     "packages:base",
     "symlink:/var/lib/mlops-infra/resolv.conf",
 }

@@ -36,6 +36,7 @@ from mlops_infra.resources import (
     Packages,
     SwapOff,
     Sysctls,
+    daemon_reload,
 )
 
 __all__ = ["MODULES", "SYSCTLS", "endpoint_entries", "host_names", "hosts_phase"]
@@ -75,10 +76,30 @@ _NEEDRESTART = """\
 # Written by mlops-infra: an apt run must not restart what carries the cluster.
 $nrconf{override_rc}{qr(^(containerd|kubelet|haproxy|keepalived)\\.service$)} = 0;
 """
+_NEEDRESTART_NVIDIA_AT = "/etc/needrestart/conf.d/mlops-infra-nvidia.conf"
+_NEEDRESTART_NVIDIA = """\
+# Written by mlops-infra: a restart of Fabric Manager aborts CUDA jobs, or breaks NCCL until the next reboot.
+$nrconf{override_rc}{qr(^(nvidia-|nvsm|dcgm))} = 0;
+"""
+_NO_SLEEP_AT = "/etc/systemd/sleep.conf.d/mlops-infra.conf"
+_NO_SLEEP = """\
+# Written by mlops-infra: a desktop suspends a machine at which nobody types, also while pods work.
+[Sleep]
+AllowSuspend=no
+AllowHibernation=no
+AllowSuspendThenHibernate=no
+AllowHybridSleep=no
+"""
+_KUBELET_SWAP_AT = "/etc/systemd/system/kubelet.service.d/mlops-infra-swap.conf"
+_KUBELET_SWAP = """\
+# Written by mlops-infra: the kubelet does not start while swap is on, whatever has turned it on.
+[Service]
+ExecStartPre=-/sbin/swapoff -a
+"""
 
 
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Repositories, packages, kernel settings, swap, /etc/hosts and time, on all hosts in parallel."""
+    """Repositories, packages, kernel settings, swap, sleep, /etc/hosts and time, on all hosts in parallel."""
     repositories = _repositories(cluster, context)
     steps = tuple(Step(NAME, host.name, _resources(cluster, host, repositories, context)) for host in cluster.all_hosts)
     return Phase(NAME, "Host preparation", steps, FailurePolicy(0.5))
@@ -146,11 +167,14 @@ def _resources(
         ]
     else:
         resources += [Missing(_UNATTENDED_AT), Missing(_NEEDRESTART_AT)]
+    if is_node:
+        # Also with `unattended_upgrades: leave`, because `hosts patch` runs needrestart too.
+        resources.append(File(_NEEDRESTART_NVIDIA_AT, _NEEDRESTART_NVIDIA))
     names = (*base_packages(cluster.role(host.name)), *settings.extra_packages)
     # An adopted node may have kubelet and containerd without a package.
     along = {} if host.adopted else later_packages(cluster, is_node=is_node)
     resources.append(Packages("base", dict.fromkeys(names), along=along))
-    system: list[Resource] = []
+    system: list[Resource] = [File(_NO_SLEEP_AT, _NO_SLEEP)]
     if is_node:
         modules = tuple(dict.fromkeys((*MODULES, *settings.modules)))
         more = {key: value for one in host_needs(cluster, host) for key, value in one.sysctls.items()}
@@ -161,7 +185,8 @@ def _resources(
             allow_signals=cluster.containerd.allow_signals,
         )
         system += [KernelModules(modules), sysctls]
-        system += [SwapOff()] if settings.swap == "off" else []
+        if settings.swap == "off":
+            system += [SwapOff(), File(_KUBELET_SWAP_AT, _KUBELET_SWAP, notifies=(daemon_reload(),))]
         system += added_to(NAME, cluster, context)
     elif settings.sysctls:
         system.append(Sysctls(settings.sysctls, settings.skip_sysctls))
