@@ -32,8 +32,8 @@ _DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 
 
 def renewal_resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
-    """The script and its weekly timer on a master. Masters have different days, so that two never restart at once; for
-    the same reason a day on which the master was off is left out."""
+    """The script and its weekly timer on a master. Masters have different days, so that two do not restart at once. A
+    master that was off on its day makes up for it after its next boot."""
     week, day = divmod(cluster.hosts.masters.index(host), len(_DAYS))
     calendar = f"{_DAYS[day]} *-*-* {3 + week:02}:00:00 UTC"
     timer = f"{_UNIT}.timer"
