@@ -15,6 +15,8 @@ from mlops_infra.core.process_start import seconds_from_boot_to_start
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.preflight.report import parse_report
 from reference_platform import reference_cluster
 
 pytestmark = needs_root
@@ -42,6 +44,17 @@ def host(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
     sandbox = Sandbox(request.param)
     yield sandbox
     sandbox.close()
+
+
+def test_the_rules_of_ufw_are_reported_once_it_is_enabled(host: Sandbox) -> None:
+    """iptables-save is a stand-in."""
+    rules = (":INPUT DROP [0:0]", "-A INPUT -j ufw-before-input", "-A ufw-before-input -i lo -j ACCEPT")
+    program = "\n".join(("#!/bin/sh", "cat <<END", *rules, "-A INPUT -j KUBE-FIREWALL", "END", ""))
+    host.exchange("cat >/usr/local/bin/iptables-save; chmod 755 /usr/local/bin/iptables-save", program.encode())
+    probe = p.firewall(Host(name="m1", address="192.0.2.9"))
+    for switch, expected in (("no", ()), ("yes", rules)):
+        host.run(f"mkdir -p /etc/ufw; echo ENABLED={switch} >/etc/ufw/ufw.conf")
+        assert parse_report(host.observe({probe}).value(probe).stdout).ufw == expected
 
 
 def test_only_the_repositories_that_apt_uses_are_reported_and_without_their_logins(host: Sandbox) -> None:

@@ -39,10 +39,10 @@ _BUILT = _listed("platform.built host.built")
 _OWN = _listed("""
     host.disk host.inodes host.time host.swap host.modules host.sysctl host.packages host.units host.readonly
     host.memory host.conntrack host.dpkg host.cgroup host.resolver host.unique host.os host.resources host.repository
-    host.unattended net.ways cri.up cri.config kubelet.config kubelet.up kubelet.cert etcd.data etcd.removed
-    cp.manifest cert.expiry api.san cp.flags platform.half pki.keys etcd.member etcd.quorum etcd.members etcd.alarm
-    etcd.size etcd.version etcd.leader etcd.lag etcd.space etcd.consistency api.server api.none lb.config lb.haproxy
-    lb.backends lb.workers lb.vip svc.externalips api.lb cp.controllers cp.leader node.ready node.pressure
+    host.unattended host.firewall net.ways cri.up cri.config kubelet.config kubelet.cert kubelet.up etcd.data
+    etcd.removed cp.manifest cert.expiry api.san cp.flags platform.half pki.keys etcd.member etcd.quorum etcd.members
+    etcd.alarm etcd.size etcd.version etcd.leader etcd.lag etcd.space etcd.consistency api.server api.none lb.config
+    lb.haproxy lb.backends lb.workers lb.vip svc.externalips api.lb cp.controllers cp.leader node.ready node.pressure
     node.cordoned node.orphan node.network node.address kubelet.skew cri.version cri.signals kubelet.csr dns.loop
     svc.kubeproxy dns.cluster net.mtu net.routes net.vxlan dns.service api.endpoints dns.answer lb.ingress
     addons.state extensions.broken storage.claims pods.image pods.crash pods.pending pods.terminating pods.oom

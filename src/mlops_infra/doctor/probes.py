@@ -19,6 +19,7 @@ from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.lb.phase import BACKENDS
 from mlops_infra.phases.running_versions import WORKLOADS
 from mlops_infra.phases.x509 import expiry_of
+from mlops_infra.render import render
 
 __all__ = [
     "API_ENDPOINTS",
@@ -56,6 +57,7 @@ __all__ = [
     "control_plane",
     "control_plane_of_masters",
     "conversions",
+    "firewall",
     "ingress",
     "kubelet",
     "kubelet_of_masters",
@@ -116,6 +118,11 @@ def ingress(cluster: Cluster) -> ApiObject:
 
 def kubelet(cluster: Cluster) -> Command:
     return Command("doctor-kubelet", scripts.kubelet(cluster), timeout=20)
+
+
+def firewall(host: Host) -> Command:
+    """The probe that prints the rules of ufw and firewalld."""
+    return Command("doctor-firewall", render("hosts/firewalls.sh.j2", address=host.node_address), timeout=20)
 
 
 def control_plane(host: Host) -> Command:

@@ -280,6 +280,7 @@ class Platform:
                 (f"10.0.0.{number_of(name)}", f"10.244.{number_of(name)}.0", f"10.244.{number_of(name)}.1"), "kvm",
             ),
             p.MACHINE: CommandFact(0, DISK + "inodes\t/dev/sda 1000 10 990 1% /\nsynchronised\tyes\n"),
+            p.firewall(self.cluster.host_named(name)): CommandFact(0, "card eth0\n"),
         }  # fmt: skip
         if role == "lb":
             rows = [f"api,{m.name},UP,L7OK,9000,,{m.address}:6443" for m in self.cluster.hosts.masters]

@@ -51,6 +51,12 @@ from mlops_infra.kube.ingress_service import INGRESS_LB
 from mlops_infra.model.sections.ml import STORE_NAMES
 
 COPIED = {"copies": [{"name": "s3", "s3": {"bucket": "b", "access_key": {"env": "A"}, "secret_key": {"env": "B"}}}]}
+ONLY_SSH = """\
+card eth0
+ufw :INPUT DROP [0:0]
+ufw -A INPUT -j ufw-before-input
+ufw -A ufw-before-input -p tcp -m tcp --dport 22 -j ACCEPT
+"""
 KUBELET_PEM = "/var/lib/kubelet/pki/kubelet-client-current.pem"
 
 
@@ -127,6 +133,10 @@ def rebooted(s: Platform) -> None:
     for name in ("m1", "m2", "m3", "w1", "w2"):
         s.of_kubelet(name, "endpoint", "connect:errno=111")
     s.outside = (Reply(Target("api", "lb1", "10.0.0.20", 6443), None, "Connection refused"),)
+
+
+def ufw_enabled(s: Platform) -> None:
+    s.facts["w1"][p.firewall(s.cluster.host_named("w1"))] = CommandFact(0, ONLY_SSH)
 
 
 def spread_clock(s: Platform) -> None:
@@ -241,6 +251,7 @@ CASES: list[Case] = [
     ("host.time", "w1", lambda s: s.say("w1", p.MACHINE, "synchronised", "no"), "timesync-status"),
     ("host.time", "w1", lambda s: s.drift("w1", "unit:systemd-timesyncd.service", reason="masked"), UP_W1),
     ("host.swap", "w1", lambda s: s.drift("w1", "swap", reason="in /etc/fstab"), UP_W1),
+    ("host.firewall", "w1", ufw_enabled, "ufw allow from 10.0.0.1"),
     ("host.modules", "w1", lambda s: s.drift("w1", "kernel-modules:/etc/x"), UP_W1),
     ("host.sysctl", "w1", lambda s: s.drift("w1", "sysctls:/etc/x"), UP_W1),
     ("host.packages", "w1", lambda s: s.drift("w1", "packages:kubernetes", reason="not held"), UP_W1),

@@ -584,7 +584,7 @@ def test_the_age_of_leases_is_measured_by_the_masters_clock(sick: Platform) -> N
         sick.facts[name][p.SYSTEM] = replace(sick.facts[name][p.SYSTEM], clock=NOW.timestamp() - 3600)
     for probe in p.LEASES:
         sick.api[probe] = lease(3601)
-    assert sick.findings == ()
+    assert {one.check for one in sick.findings} == {"host.time"}
 
 
 def test_several_objects_are_named_by_their_kind(sick: Platform) -> None:

@@ -32,6 +32,8 @@ ALWAYS = frozenset(
         "head", "hostnamectl", "journalctl", "ls", "mv", "nft", "printf", "rm", "sed", "set", "sleep", "sort",
         "systemctl", "systemd-machine-id-setup", "tail", "timedatectl", "true", "umask", "xargs",
         "touch", "update-initramfs",
+        # Only a host that runs it gets this remedy.
+        "ufw",
     }
 )  # fmt: skip
 INSTALLED = {

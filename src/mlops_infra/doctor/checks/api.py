@@ -108,6 +108,7 @@ def _none_ready(view: View, _: str) -> Verdict:
         "lb.haproxy",
         "lb.config",
         "host.sysctl",
+        "host.firewall",
         "svc.externalips",
     ),
 )
@@ -143,10 +144,11 @@ def _endpoint(view: View, _: str) -> Verdict:
     if failed:
         return _not_ready_for(view, endpoint, evidence, failed)
     if bad_outside:
+        entrance = bad_outside[0].target.host or "the load balancer"
         return Finding(
             f"the API is not reachable at {endpoint} from the workstation; the nodes reach it",
             evidence,
-            "a firewall between the workstation and the load balancer",
+            f"a firewall on {entrance}, or between the workstation and it",
             f"allow tcp {bad_outside[0].target.port} from the workstation to {view.cluster.endpoint_address}",
             severity=Severity.WARNING,
         )

@@ -81,7 +81,7 @@ def _kubelet_config(view: View, host: str) -> Verdict:
     roles=NODES,
     needs=kubelet_needs,
     plan=True,
-    depends_on=("host.swap", "cri.up", "cri.config", "kubelet.config"),
+    depends_on=("host.swap", "cri.up", "cri.config", "kubelet.config", "kubelet.cert"),
     claims=(r"^unit:kubelet\.service$",),
 )
 def _kubelet_up(view: View, host: str) -> Verdict:
@@ -106,7 +106,7 @@ def _kubelet_up(view: View, host: str) -> Verdict:
     )
 
 
-@Check.named("kubelet.cert", Severity.ERROR, roles=NODES, needs=certificate_needs, depends_on=("kubelet.up",))
+@Check.named("kubelet.cert", Severity.ERROR, roles=NODES, needs=certificate_needs)
 def _kubelet_certificate(view: View, host: str) -> Verdict:
     """Does the kubelet renew its certificate? The kubelet requests a new client certificate when a fifth of its
     lifetime is left. One that expires within a week was not renewed."""

@@ -108,7 +108,16 @@ def _haproxy(view: View, host: str) -> Verdict:
     roles=BALANCERS | {"master"},
     needs=haproxy_needs,
     api=api_probes(NODES),
-    depends_on=("lb.haproxy", "lb.config", "api.server", "cri.up", "kubelet.up", "cp.manifest", "etcd.member"),
+    depends_on=(
+        "lb.haproxy",
+        "lb.config",
+        "api.server",
+        "cri.up",
+        "kubelet.up",
+        "cp.manifest",
+        "etcd.member",
+        "host.firewall",
+    ),
 )
 def _api_backends(view: View, _: str) -> Verdict:
     """Does HAProxy see all API servers as ready? From HAProxy's admin socket: the state of each server and the last

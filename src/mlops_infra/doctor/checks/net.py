@@ -82,7 +82,7 @@ def _hosts_of(host: str, blocked: list[_Blocked]) -> tuple[str, ...]:
     return both if len(both) == 2 else (host,)
 
 
-@Check.named("net.ways", Severity.ERROR, scope="cluster", needs=network_needs)
+@Check.named("net.ways", Severity.ERROR, scope="cluster", needs=network_needs, depends_on=("host.firewall",))
 def _connections(view: View, _: str) -> Verdict:
     """Can nodes connect to each other on all required ports? A TCP connection from every node to the API servers and
     MetalLB's speakers (7946), from masters to etcd's peers (2380) and to every kubelet (10250), for the first 24 of

@@ -21,6 +21,7 @@ from mlops_infra.doctor.probes import (
     SWAPS,
     SYSTEM,
     control_plane,
+    firewall,
     kubelet,
 )
 from mlops_infra.model.cluster import Cluster
@@ -33,6 +34,7 @@ __all__ = [
     "certificate_needs",
     "container_needs",
     "endpoint_needs",
+    "firewall_needs",
     "haproxy_needs",
     "kubelet_needs",
     "machine_needs",
@@ -60,6 +62,11 @@ def network_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
 
 def endpoint_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     return frozenset({kubelet(cluster)}) if cluster.role(host.name) in NODES else frozenset()
+
+
+def firewall_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+    del cluster
+    return frozenset({firewall(host)})
 
 
 def haproxy_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:

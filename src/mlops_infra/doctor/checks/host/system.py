@@ -20,6 +20,9 @@ _MIB = 1024 * 1024
 _SKEW_WARN, _SKEW_BAD = 15.0, 30.0
 """Seconds. The hosts' clocks are not read at the same instant; a busy workstation needs several seconds for all."""
 
+_WORKSTATION_SKEW = 120.0
+"""Seconds. The workstation's clock is read after the slowest host has responded."""
+
 _CONTAINERS = ("systemd-nspawn", "lxc", "lxc-libvirt", "docker", "podman", "container-other")
 
 _OTHER_CHECKS = re.compile(
@@ -118,21 +121,23 @@ def _resources(view: View, host: str) -> Verdict:
 )
 def _time(view: View, host: str) -> Verdict:
     """Is the clock right and synchronised? Compares each host's clock with the median of all (more than 15 s is a
-    warning, more than 30 s an error), and checks the service of `host.time_sync`. Containers use the clock of their
-    machine; their synchronisation is not checked."""
+    warning, more than 30 s an error) and with the workstation's (more than 120 s is a warning), and checks the service
+    of `host.time_sync`. Containers use the clock of their machine; their synchronisation is not checked."""
     kind = view.cluster.host.time_sync
     package, unit = time_service(kind, view.facts(host)) if kind != "none" else ("", "")
     skew = view.clock_offsets.get(host, 0.0)
     changes = changes_of(view, host, rf"^unit:{re.escape(unit)}$") if unit else ()
+    remedy = f"mlops-infra up --limit {host}" if changes else on_host(host, _set_clock(package, unit))
     if abs(skew) > _SKEW_WARN:
-        step = "chronyc -a makestep" if package == "chrony" else f"systemctl restart {unit}" if unit else "hwclock -s"
         return Finding(
             f"the clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} the other hosts",
             "",
             "time synchronisation is off or cannot reach its server; certificates and etcd need correct clocks",
-            f"mlops-infra up --limit {host}" if changes else on_host(host, step),
+            remedy,
             severity=Severity.ERROR if abs(skew) > _SKEW_BAD else None,
         )
+    if finding := _differs_from_workstation(view, host, remedy):
+        return finding
     if changes:
         return Finding(
             f"time synchronisation is off: {unit} is {changes[0].reason}",
@@ -152,6 +157,33 @@ def _time(view: View, host: str) -> Verdict:
             on_host(host, "chronyc -n sources" if package == "chrony" else "timedatectl timesync-status"),
         )
     return OK
+
+
+def _set_clock(package: str, unit: str) -> str:
+    """The command that corrects the clock of a host with this time service."""
+    if package == "chrony":
+        return "chronyc -a makestep"
+    return f"systemctl restart {unit}" if unit else "hwclock -s"
+
+
+def _differs_from_workstation(view: View, host: str, remedy: str) -> Finding | None:
+    """The finding about a clock that differs from the workstation's. `remedy` corrects the host's clock."""
+    system = view.facts(host).value(SYSTEM)
+    if system is None:
+        return None
+    skew = system.clock - view.now.timestamp()
+    if abs(skew) <= _WORKSTATION_SKEW:
+        return None
+    cause = "one of the two clocks is wrong"
+    if machine_lines(view, host, "synchronised") == ("yes",):
+        cause = "the host is synchronised, so the workstation's clock or the host's time server is wrong"
+        remedy = "correct the workstation's clock; if it is right, name other servers in `host.time_servers`"
+    return Finding(
+        f"the clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} the workstation's",
+        f"the workstation has {view.now:%Y-%m-%d %H:%M} UTC",
+        f"{cause}; new certificates and tokens may count as not yet valid, or as expired",
+        remedy,
+    )
 
 
 @Check.named("host.units", Severity.WARNING, needs=machine_needs)
