@@ -53,6 +53,8 @@ rm -rf /etc/apt/keyrings/mlops-infra.asc /etc/apt/sources.list.d/mlops-infra.sou
   /etc/apt/apt.conf.d/52mlops-infra /etc/needrestart/conf.d/mlops-infra.conf /etc/modules-load.d/mlops-infra.conf \
   /etc/sysctl.d/90-mlops-infra.conf /etc/crictl.yaml /etc/containerd/certs.d /etc/containerd/config.toml \
   /etc/systemd/system/containerd.service.d /etc/default/chrony \
+  /etc/needrestart/conf.d/mlops-infra-nvidia.conf /etc/systemd/sleep.conf.d/mlops-infra.conf \
+  /etc/systemd/system/kubelet.service.d/mlops-infra-swap.conf \
   /etc/systemd/system/mlops-infra-approver.* /usr/local/lib/mlops-infra
 systemctl unmask swap.target 2>/dev/null
 systemctl daemon-reload

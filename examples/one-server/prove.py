@@ -243,8 +243,8 @@ class Proof:
             step.seconds = time.monotonic() - began
 
     def prepare(self) -> None:
-        # The tool uses GnuPG for a repository whose key has expired, and `smoke --ml` uses git as `mlops` does.
-        wanted = ["ca-certificates", "openssh-client", "openssh-server", "gpg", "gpg-agent", "git"]
+        # `smoke --ml` uses git as `mlops` does.
+        wanted = ["ca-certificates", "openssh-client", "openssh-server", "git"]
         if output_of(sys.executable, "-c", "import ensurepip") is None:
             wanted.append(f"python3.{sys.version_info.minor}-venv")
         missing = [name for name in wanted if output_of("dpkg-query", "-Wf${db:Status-Status}", name) != "installed"]
