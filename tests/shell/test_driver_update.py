@@ -103,12 +103,12 @@ def versions(box: Sandbox) -> tuple[str, str]:
 @pytest.mark.parametrize(("driver", "selection"), [(DECLARED, "hold"), (DRIVER, "install")], ids=["declared", "not"])
 def test_kernel_and_driver_wait_for_the_drain_and_change_together(sandbox, driver, selection):
     hold = "apt-mark hold nvidia-kernel-dkms" if driver.is_declared else ""
-    prepare(sandbox, "driver 580.1-1", f"550.1-1 {NEW}", then=hold)
+    prepare(sandbox, "driver 550.2-1", f"550.1-1 {NEW}", then=hold)
     assert sandbox.converge(Updates(driver=driver)).diff == "libc: 1 → 2"
     assert versions(sandbox) == ("1 install", f"550.1-1 {selection}")
     assert "only in a run with a reboot" in state(sandbox, driver).driver.left[0]
     after = update(sandbox, driver)
-    assert versions(sandbox) == ("2 install", f"580.1-1 {selection}")
+    assert versions(sandbox) == ("2 install", f"550.2-1 {selection}")
     assert (f"Linux {NEW}" in after.reasons, after.driver.left) == (True, ())
     assert f"linux-image-{NEW}" in sandbox.run("apt-mark showauto")
 
@@ -126,33 +126,33 @@ def test_a_kernel_for_which_no_driver_builds_is_taken_back_until_one_does(sandbo
     assert (after.reasons, "taken back" in after.driver.left[0]) == ((), True)
     assert versions(sandbox)[0] == "1 install"
     assert sandbox.run("ls /boot/vmlinuz*") == f"/boot/vmlinuz-{OLD}\n"
-    sandbox.run(f"{PACKAGES}driver 580.1-1; index")
+    sandbox.run(f"{PACKAGES}driver 550.2-1; index")
     assert update(sandbox, DECLARED).driver.left == ()
-    assert versions(sandbox) == ("2 install", "580.1-1 hold")
+    assert versions(sandbox) == ("2 install", "550.2-1 hold")
 
 
 def test_a_driver_that_builds_only_for_the_new_kernel_is_installed_with_it(sandbox):
-    prepare(sandbox, "driver 580.1-1", f"550.1-1 {NEW}", f"580.1-1 {OLD}")
+    prepare(sandbox, "driver 550.2-1", f"550.1-1 {NEW}", f"550.2-1 {OLD}")
     update(sandbox, DRIVER)
-    assert versions(sandbox) == ("2 install", "580.1-1 install")
+    assert versions(sandbox) == ("2 install", "550.2-1 install")
     assert sandbox.run(f"ls /lib/modules/{OLD}/build") == "include\n"
 
 
 def test_a_driver_that_builds_for_no_kernel_is_taken_back(sandbox):
-    prepare(sandbox, "driver 580.1-1", f"580.1-1 {NEW}", f"580.1-1 {OLD}")
+    prepare(sandbox, "driver 550.2-1", f"550.2-1 {NEW}", f"550.2-1 {OLD}")
     assert "taken back" in update(sandbox, DECLARED).driver.left[0]
     assert versions(sandbox) == ("1 install", "550.1-1 hold")
 
 
 def test_without_a_way_back_dpkg_is_finished_and_the_reboot_is_prevented(sandbox):
-    prepare(sandbox, "driver 580.1-1; rm /srv/repo/nvidia*550*", f"580.1-1 {NEW}", f"580.1-1 {OLD}")
+    prepare(sandbox, "driver 550.2-1; rm /srv/repo/nvidia*550.1*", f"550.2-1 {NEW}", f"550.2-1 {OLD}")
     change = sandbox.diff(DriverUpdate(DRIVER, (), boot_probe((), DRIVER), state(sandbox, DRIVER).driver))
     result = sandbox.send(sandbox.batch(change))
     assert not result.ok and f"Linux {OLD} has no module nvidia" in str(result.failure)
     assert not sandbox.run("dpkg --audit")
 
 
-@pytest.mark.parametrize("driver", ["550.1-1", "580.1-1"], ids=["same-driver", "new-driver"])
+@pytest.mark.parametrize("driver", ["550.1-1", "550.2-1"], ids=["same-driver", "new-driver"])
 def test_a_kernel_that_is_installed_already_gets_its_headers(sandbox, driver):
     prepare(sandbox, f"driver {driver}", then=ONLY_IMAGE)
     assert f"linux-headers-{NEW}: (none) → 2" in state(sandbox, DRIVER).driver.lines
@@ -174,39 +174,39 @@ def test_a_host_is_not_drained_for_headers_that_apt_does_not_have(sandbox):
 
 
 def test_a_stuck_host_gets_the_driver_that_builds(sandbox):
-    prepare(sandbox, "driver 580.1-1; apt-mark hold nvidia-kernel-dkms", f"550.1-1 {NEW}", then=STUCK)
+    prepare(sandbox, "driver 550.2-1; apt-mark hold nvidia-kernel-dkms", f"550.1-1 {NEW}", then=STUCK)
     assert sandbox.exchange("dpkg --configure -a").rc != 0
     assert "unfinished installation" in state(sandbox, DECLARED).reasons[0]
     update(sandbox, DECLARED)
-    assert versions(sandbox) == ("2 install", "580.1-1 hold")
+    assert versions(sandbox) == ("2 install", "550.2-1 hold")
 
 
 def test_a_stuck_host_without_such_a_driver_loses_the_kernel_and_gets_it_back_later(sandbox):
     prepare(sandbox, "", f"550.1-1 {NEW}", then=STUCK)
     assert update(sandbox, DRIVER).reasons == ()
     assert sandbox.converge(Packages("tools", {"tcri": None}))
-    sandbox.run(f"{PACKAGES}driver 580.1-1; index")
+    sandbox.run(f"{PACKAGES}driver 550.2-1; index")
     update(sandbox, DRIVER)
-    assert versions(sandbox) == ("2 install", "580.1-1 install")
+    assert versions(sandbox) == ("2 install", "550.2-1 install")
 
 
 @pytest.mark.parametrize("before", [":", WITH_NEW], ids=["kernel-to-come", "kernel-installed"])
 def test_a_stuck_driver_that_builds_only_for_the_new_kernel_is_finished(sandbox, before):
-    prepare(sandbox, "driver 580.1-1", f"580.1-1 {OLD}", then=f"{before}; {STUCK_DRIVER}")
+    prepare(sandbox, "driver 550.2-1", f"550.2-1 {OLD}", then=f"{before}; {STUCK_DRIVER}")
     update(sandbox, DRIVER)
-    assert (versions(sandbox), with_module(sandbox)) == (("2 install", "580.1-1 install"), [NEW])
+    assert (versions(sandbox), with_module(sandbox)) == (("2 install", "550.2-1 install"), [NEW])
 
 
 def test_a_stuck_driver_is_finished_without_an_earlier_kernel(sandbox):
     earlier = "6.1.0-10-amd64"
     then = f"apt-get -qq install -y linux-headers-{earlier}; {STUCK_DRIVER}"
-    prepare(sandbox, f"kernel {earlier} 0; driver 580.1-1", f"580.1-1 {earlier}", then=then)
+    prepare(sandbox, f"kernel {earlier} 0; driver 550.2-1", f"550.2-1 {earlier}", then=then)
     update(sandbox, DRIVER)
     assert with_module(sandbox) == [OLD, NEW]
 
 
 def test_a_stuck_driver_that_fails_for_the_next_kernel_is_finished_and_the_reboot_is_prevented(sandbox):
-    prepare(sandbox, "driver 580.1-1", f"580.1-1 {NEW}", then=f"{WITH_NEW}; {STUCK_DRIVER}")
+    prepare(sandbox, "driver 550.2-1", f"550.2-1 {NEW}", then=f"{WITH_NEW}; {STUCK_DRIVER}")
     change = sandbox.diff(DriverUpdate(DRIVER, (), boot_probe((), DRIVER), state(sandbox, DRIVER).driver))
     result = sandbox.send(sandbox.batch(change))
     assert not result.ok and f"Linux {NEW} has no module nvidia" in str(result.failure)
@@ -216,16 +216,16 @@ def test_a_stuck_driver_that_fails_for_the_next_kernel_is_finished_and_the_reboo
 SPLIT = """
 split() { deb libnvidia-ml1 $1; deb nvidia-driver $1 "Depends: libnvidia-ml1 (= $1), nvidia-kernel-dkms (= $1)"; }
 split 550.1-1; index; apt-get -qq install -y nvidia-driver
-split 580.1-1; driver 580.1-1
+split 550.2-1; driver 550.2-1
 """
 
 
 def test_a_driver_of_which_only_some_packages_were_unpacked_is_finished(sandbox):
-    prepare(sandbox, SPLIT, then="dpkg --unpack /srv/repo/libnvidia-ml1_580*")
+    prepare(sandbox, SPLIT, then="dpkg --unpack /srv/repo/libnvidia-ml1_550.2*")
     latest = Updates(driver=DRIVER).latest()
     assert sandbox.observe({latest}).value(latest).rc == 100
     update(sandbox, DRIVER)
-    assert versions(sandbox) == ("2 install", "580.1-1 install")
+    assert versions(sandbox) == ("2 install", "550.2-1 install")
 
 
 def test_the_running_kernel_stays_although_its_common_headers_are_unfinished(sandbox):
@@ -265,7 +265,7 @@ def test_the_remedy_of_doctor_works_before_the_host_is_a_node(sandbox):
     ids=["alone", "held", "with-a-kernel"],
 )
 def test_the_remedy_of_doctor_removes_a_driver_that_does_not_build(sandbox, then):
-    prepare(sandbox, "driver 580.1-1", f"580.1-1 {OLD}", then=then)
+    prepare(sandbox, "driver 550.2-1", f"550.2-1 {OLD}", then=then)
     follow_doctor(sandbox)
     assert sandbox.exchange("test -e /usr/src/nvidia/version").rc == 1
     assert installed(sandbox, f"linux-image-{OLD}") == "1 install"
@@ -273,9 +273,9 @@ def test_the_remedy_of_doctor_removes_a_driver_that_does_not_build(sandbox, then
 
 @pytest.mark.parametrize("package", ["nvidia-kernel-dkms", "libnvidia-ml1"])
 def test_the_remedy_of_doctor_keeps_a_driver_whose_installation_was_only_interrupted(sandbox, package):
-    prepare(sandbox, SPLIT, then=f"dpkg --unpack /srv/repo/{package}_580*")
+    prepare(sandbox, SPLIT, then=f"dpkg --unpack /srv/repo/{package}_550.2*")
     follow_doctor(sandbox)
-    assert (installed(sandbox, "nvidia-driver"), with_module(sandbox)) == ("580.1-1 install", [OLD])
+    assert (installed(sandbox, "nvidia-driver"), with_module(sandbox)) == ("550.2-1 install", [OLD])
 
 
 UBUNTU = f"""
@@ -308,24 +308,24 @@ def test_an_installed_kernel_gets_prebuilt_modules_without_their_metapackage(san
 
 
 def test_the_driver_waits_for_fabric_manager_and_for_the_hold_of_the_administrator(sandbox):
-    prepare(sandbox, "deb nvidia-fabricmanager 550.1-2; dpkg -i /srv/repo/nvidia-fab*; driver 580.1-1")
+    prepare(sandbox, "deb nvidia-fabricmanager 550.1-2; dpkg -i /srv/repo/nvidia-fab*; driver 550.2-1")
     waiting = state(sandbox, DRIVER).driver
     assert waiting.driver == () and "nvidia-fabricmanager 550.1: both must be the same" in waiting.obstacles[0]
-    sandbox.run(f"{PACKAGES}deb nvidia-fabricmanager 580.1-2; index; apt-mark hold nvidia-fabricmanager")
+    sandbox.run(f"{PACKAGES}deb nvidia-fabricmanager 550.2-2; index; apt-mark hold nvidia-fabricmanager")
     assert state(sandbox, DRIVER).driver.driver == ()
     update(sandbox, DECLARED)
-    assert installed(sandbox, "nvidia-fabricmanager") == "580.1-2 hold"
+    assert installed(sandbox, "nvidia-fabricmanager") == "550.2-2 hold"
 
 
 def test_a_hold_of_the_administrator_is_named_if_it_keeps_an_update_back(sandbox):
     prepare(sandbox, "rm /srv/repo/linux*_2_*; apt-mark hold nvidia-kernel-dkms")
     assert state(sandbox, DRIVER).driver.left == ()
-    sandbox.run(f"{PACKAGES}driver 580.1-1; index")
+    sandbox.run(f"{PACKAGES}driver 550.2-1; index")
     found = state(sandbox, DRIVER)
     (obstacle,) = found.driver.left
-    assert not found.reasons and "nvidia-kernel-dkms 580.1-1" in obstacle
+    assert not found.reasons and "nvidia-kernel-dkms 550.2-1" in obstacle
     sandbox.run(obstacle.split("`")[1])
-    assert state(sandbox, DRIVER).driver.lines == ("nvidia-kernel-dkms: 550.1-1 → 580.1-1",)
+    assert state(sandbox, DRIVER).driver.lines == ("nvidia-kernel-dkms: 550.1-1 → 550.2-1",)
 
 
 def test_reset_releases_only_the_holds_of_up(sandbox):
@@ -340,3 +340,43 @@ def test_reset_releases_only_the_holds_of_up(sandbox):
     assert sandbox.diff(NOTE_HOLDS) is None
     sandbox.converge(RELEASE_HOLDS)
     assert sandbox.run("apt-mark showhold").split() == ["libc"]
+
+
+BRANCHES = """
+rm /srv/repo/linux*_2_*
+branch() { driver $1; deb nvidia-driver $1 "Depends: nvidia-kernel-dkms (= $1)$2"; }
+branch 580.1-1; deb nvidia-settings 595.1-1; index; apt-get -qq install -y nvidia-driver nvidia-settings
+for v in 580.2-1 590.1-1 595.1-1; do deb libnvoptix1 $v; branch $v ", libnvoptix1 (= $v)"; done
+"""
+
+
+def with_cards(box: Sandbox, cards: str) -> None:
+    box.run(f"printf '#!/bin/sh\\necho \"{cards}\"\\n' >/usr/bin/nvidia-smi; chmod 755 /usr/bin/nvidia-smi")
+
+
+def test_the_driver_keeps_its_branch_until_another_is_asked_for(sandbox):
+    prepare(sandbox, BRANCHES)
+    assert update(sandbox, DECLARED).driver.left == ()
+    assert versions(sandbox)[1] == "580.2-1 hold"
+    with_cards(sandbox, "Tesla T4, 7.5")
+    assert update(sandbox, replace(DECLARED, branch=590)).driver.left == ()
+    assert versions(sandbox)[1] == "590.1-1 hold"
+
+
+def test_a_branch_that_the_host_cannot_have_is_refused(sandbox):
+    prepare(sandbox, BRANCHES)
+    for cards, branch, refusal in (
+        ("Tesla T4, 7.5\nTesla V100, 7.0", 595, "does not support the Tesla V100, whose last branch is 580"),
+        ("Failed to initialize NVML", 595, "it is unknown whether"),
+        ("Tesla T4, 7.5", 600, "apt cannot update the installed packages to branch 600"),
+        ("Tesla T4, 7.5", 550, "older than the installed 580"),
+    ):
+        with_cards(sandbox, cards)
+        found = state(sandbox, replace(DRIVER, branch=branch)).driver
+        assert refusal in found.refusal and not found.updates
+
+
+def test_a_package_that_leads_over_to_a_later_branch_waits_for_the_request(sandbox):
+    prepare(sandbox, "deb nvidia-dkms-580 580.1-1; deb nvidia-kernel-dkms 550.1-2 'Depends: nvidia-dkms-580'")
+    found = state(sandbox, DRIVER).driver
+    assert not found.driver and "`--driver-branch` allows a later one, such as 580" in found.obstacles[0]

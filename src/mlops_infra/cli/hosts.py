@@ -148,6 +148,15 @@ def patch(
     ctx: typer.Context,
     hosts: list[str] = typer.Argument(None, metavar="HOST", help="Default: all that are not in maintenance."),
     reboot: Reboot = typer.Option(Reboot.AUTO, "--reboot", help="`auto`: where the updates ask for it."),
+    *,
+    driver_branch: int | None = typer.Option(
+        None,
+        "--driver-branch",
+        metavar="NUMBER",
+        min=100,
+        max=999,
+        help="Move NVIDIA's driver to this later branch, such as 595.",
+    ),
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
 ) -> int:
@@ -168,7 +177,10 @@ def patch(
     options = options_of(ctx)
     terminal = flow.terminal_of(options, patch_views())
     wanted = Patch(
-        (*(hosts or ()), *options.limit), reboot is Reboot.AUTO, Allowed(pods=allow_pod_loss, jobs=evict_jobs)
+        (*(hosts or ()), *options.limit),
+        reboot is Reboot.AUTO,
+        Allowed(pods=allow_pod_loss, jobs=evict_jobs),
+        driver_branch=driver_branch,
     )
     # Masters that are not meant still drain nodes and tell about etcd.
     return flow.apply(replace(flow.request_of(options), limit=()), terminal, wanted, patched_shape).exit_code

@@ -13,13 +13,15 @@ from mlops_infra.operations.apt_updates import Update, updates_in
 from mlops_infra.render import render
 from mlops_infra.resources.packages import APT_PRELUDE
 
-__all__ = ["KERNEL", "Driver", "DriverState", "DriverUpdate", "release_in", "values_of"]
+__all__ = ["APT_WITH_PINS", "KERNEL", "Driver", "DriverState", "DriverUpdate", "release_in", "values_of"]
 
 KERNEL = (
     "^(linux-(image|headers|modules|objects|signatures|kbuild|generic|virtual|lowlatency|oem|hwe|nvidia|aws|azure|gcp|"
     "oracle|kvm)|(proxmox|pve)-(default-)?(kernel|headers))"
 )
 """The packages of kernels, and their metapackages."""
+APT_WITH_PINS = APT_PRELUDE.replace("apt-get ", 'apt-get -o Dir::Etc::Preferences="$pins" ')
+"""The start of a script whose `apt` reads its preferences from the file `$pins`."""
 _PREBUILT = "linux-(modules|objects|signatures)-"
 """Ubuntu's modules for one kernel. They fit one version of the driver."""
 _RELEASE = "[0-9]+[.][0-9]+[.][0-9]"
@@ -35,6 +37,10 @@ class Driver:
     `packages`: all of its packages. `module_packages`: those that show that the host has its `module`, whose file is
     `module_file`. `same_version`: packages that work only with the driver of their own version.
     `is_declared`: cluster.yaml says that the host has it, so `up` holds its packages. Elsewhere a hold is the user's.
+
+    A branch is the first number of a version. `family`: apt's patterns for all packages that may have such versions.
+    `list_cards`: the command that prints `NAME, CAPABILITY` for each card. `last_branches`: pairs of a capability and
+    the last branch for the cards below it. `branch`: the one that was asked for; None keeps the installed one.
     """
 
     title: str
@@ -43,7 +49,11 @@ class Driver:
     module: str
     module_file: str
     same_version: str
+    family: str
+    list_cards: str
+    last_branches: tuple[tuple[float, int], ...]
     is_declared: bool = False
+    branch: int | None = None
 
     def script(self, template: str, **values: Any) -> str:
         """A script of templates/operations that asks for this driver."""
@@ -59,7 +69,9 @@ class Driver:
         installed = [_Installed(*line.split()) for line in values_of(output, "package")]
         stuck = tuple(one.name for one in installed if one.status in _UNFINISHED)
         own = [one for one in installed if re.search(self.packages, one.name)]
-        driver, obstacles = self._own_updates(own, values_of(output, "driver-step"))
+        if refusal := self._refusal_of_branch(output):
+            return DriverState(stuck=stuck, obstacles=(refusal,), refusal=refusal)
+        driver, obstacles = self._own_updates(own, output)
         steps = values_of(output, "kernel-step")
         if "failed" in steps:
             obstacles.append("apt cannot tell whether the kernel has an update: try `apt-get -s upgrade`")
@@ -76,6 +88,27 @@ class Driver:
         )
         return DriverState(obstacles=tuple(obstacles), refused=refused)
 
+    def _refusal_of_branch(self, output: str) -> str:
+        """Why the host cannot get the branch that was asked for; empty if it can, or has it already."""
+        branches = values_of(output, "branch")
+        if self.branch is None or not branches or int(branches[0]) == self.branch:
+            return ""
+        wanted = f"branch {self.branch} of {self.title}"
+        if int(branches[0]) > self.branch:
+            return f"{wanted} is older than the installed {branches[0]}"
+        cards = [line.rpartition(", ") for line in values_of(output, "card") if not line.startswith("WARNING")]
+        if not cards or not all(re.fullmatch(r"\d+\.\d+", capability) for _, _, capability in cards):
+            return f"it is unknown whether {wanted} supports the cards: `{self.list_cards}` does not list them all"
+        for below, last in sorted(self.last_branches):
+            for name, _, capability in cards:
+                if float(capability) < below and self.branch > last:
+                    return f"{wanted} does not support the {name}, whose last branch is {last}"
+        updates = updates_in("\n".join(values_of(output, "driver-step")))
+        of_module = (one for one in updates if re.search(self.module_packages, one.package))
+        if not any(_upstream(one.version).startswith(f"{self.branch}.") for one in of_module):
+            return f"apt cannot update the installed packages to {wanted}"
+        return ""
+
     def _is_of_kernel(self, name: str) -> bool:
         return bool(re.search(KERNEL, name)) and not re.match(_PREBUILT + self.module, name)
 
@@ -86,10 +119,15 @@ class Driver:
             return ()
         return tuple(one for one in updates if not one.before and re.search(KERNEL, one.package))
 
-    def _own_updates(self, own: Sequence[_Installed], steps: Sequence[str]) -> tuple[tuple[Update, ...], list[str]]:
+    def _own_updates(self, own: Sequence[_Installed], output: str) -> tuple[tuple[Update, ...], list[str]]:
         """The updates of the driver, or why it gets none."""
+        steps = values_of(output, "driver-step")
         if "failed" in steps:
-            return (), [f"apt cannot update the packages of {self.title}"]
+            obstacle = f"apt cannot update the packages of {self.title}"
+            # At the end of a branch, Ubuntu makes its packages depend on those of a later one.
+            if later := values_of(output, "later-branch"):
+                obstacle += f" within their branch; `--driver-branch` allows a later one, such as {later[0]}"
+            return (), [obstacle]
         updates = tuple(u for u in updates_in("\n".join(steps)) if u.before and re.search(self.packages, u.package))
         held = " ".join(one.name for one in own if one.selection == "hold")
         if updates and held and not self.is_declared:
@@ -127,6 +165,7 @@ class DriverState:
     `stuck`: their packages that dpkg has not finished. `obstacles`: why further updates cannot be installed.
     `refused`: the updates that were tried and taken back, as `NAME=VERSION`.
     `missing`: the headers or prebuilt modules for want of which the installed kernel of the next boot has no module.
+    `refusal`: why the host cannot get the branch that was asked for.
     """
 
     driver: tuple[Update, ...] = ()
@@ -135,6 +174,7 @@ class DriverState:
     obstacles: tuple[str, ...] = ()
     refused: frozenset[str] = frozenset()
     missing: tuple[Update, ...] = ()
+    refusal: str = ""
 
     @property
     def updates(self) -> tuple[Update, ...]:
@@ -195,7 +235,7 @@ class DriverUpdate:
             has_risks = values_of(answer.stdout, "risk") or values_of(answer.stdout, "driver-risk")
             if not has_risks and waiting <= now.refused:
                 return None
-        action = Shell("update kernel and driver", APT_PRELUDE + self._script(), 3600)
+        action = Shell("update kernel and driver", APT_WITH_PINS + self._script(), 3600)
         return Change(self.id, self.title, Kind.UPDATE, self.wanted.reason, (action,), "\n".join(self.wanted.lines))
 
     def _script(self) -> str:

@@ -9,10 +9,9 @@ from typing import Any
 
 from mlops_infra.core import Change, Command, Facts, Kind, Operation, OperationStatus, Probe, Shell
 from mlops_infra.operations.apt_updates import Update, updates_in
-from mlops_infra.operations.driver import Driver, DriverState, values_of
+from mlops_infra.operations.driver import APT_WITH_PINS, Driver, DriverState, values_of
 from mlops_infra.operations.scripted import done, operation, pending, unknown
 from mlops_infra.render import render
-from mlops_infra.resources.packages import APT_PRELUDE
 
 __all__ = [
     "BootState",
@@ -98,7 +97,7 @@ class Updates:
         return (
             """pins=$(mktemp); trap 'rm -f "$pins"' EXIT\n"""
             f'{{\n{pins}[ ! -f /etc/apt/preferences ] || cat /etc/apt/preferences\n}} >"$pins" || exit 1\n'
-        ) + APT_PRELUDE.replace("apt-get ", 'apt-get -o Dir::Etc::Preferences="$pins" ')
+        ) + APT_WITH_PINS
 
     def _upgrade(self, options: str = "") -> str:
         """Never removes a package. New kernels are new packages."""
@@ -146,8 +145,11 @@ def boot_probe(modules: Iterable[str], driver: Driver | None = None) -> Command:
         script = driver.script("boot-state", modules=tuple(modules))
     else:
         script = render("operations/boot-state.sh.j2", modules=tuple(modules), driver=None)
+    timeout = 60
+    if driver and driver.branch:
+        timeout += 60  # The script waits that long for the list of cards.
     # Probes run in the order of their names, and this one needs the lists that `latest-updates` reads.
-    return Command("next-boot", script, timeout=60)
+    return Command("next-boot", script, timeout=timeout)
 
 
 def boot_state(facts: Facts, probe: Command, driver: Driver | None = None) -> BootState | None:

@@ -179,6 +179,20 @@ def test_the_driver_of_an_undeclared_host_is_updated_between_drain_and_reboot(si
     assert [line for line in site.log if line in steps] == steps
 
 
+def test_a_branch_that_drops_a_card_is_refused_before_anything_is_installed(site):
+    with_driver(site, f"{DRIVER_UPDATE}\nbranch 580\ncard Tesla P40, 6.1")
+    with pytest.raises(InfraError, match="595 of NVIDIA's driver does not support the Tesla P40"):
+        site.run(Patch(("w1",), driver_branch=595))
+    assert not site.log
+
+
+def test_the_branch_that_was_asked_for_is_installed(site):
+    step = "driver-step Inst nvidia-driver [580.1-1] (595.1-1 NVIDIA [amd64])"
+    with_driver(site, f"package install installed nvidia-driver 580.1-1\n{step}\nbranch 580\ncard NVIDIA L4, 8.9")
+    assert site.run(Patch(("w1",), driver_branch=595)).exit_code is ExitCode.DONE
+    assert site.did("update kernel and driver")
+
+
 def test_without_reboots_the_result_names_the_driver_that_stays(site):
     done = with_driver(site, DRIVER_UPDATE).run(Patch(("w1",), reboots=False))
     assert (done.exit_code, site.did("kernel and driver")) == (ExitCode.PARTLY, [])

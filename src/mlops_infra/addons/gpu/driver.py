@@ -26,6 +26,10 @@ DRIVER = Driver(
     # Debian names the module nvidia-current.
     module_file="nvidia(-current|-tesla(-[0-9]+)?)?(-open)?",
     same_version="^nvidia-fabricmanager(-[0-9]+)?(:|$)",
+    family="*nvidia*:any *cuda*:any libnv*:any libxnvctrl*:any",
+    list_cards="nvidia-smi --query-gpu=name,compute_cap --format=csv,noheader",
+    # Kepler ends with 470. Maxwell, Pascal and Volta end with 580.
+    last_branches=((5.0, 470), (7.5, 580)),
 )
 
 _EARLIER_HOLDS = "/var/lib/mlops-infra/holds-before-gpu"

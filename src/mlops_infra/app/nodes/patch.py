@@ -112,24 +112,29 @@ class Patched:
 
 @dataclass(frozen=True, slots=True)
 class Patch:
-    """`hosts patch` of the hosts in `names`, or of all. `reboots`: whether machines that need it are rebooted."""
+    """`hosts patch` of the hosts in `names`, or of all. `reboots`: whether machines that need it are rebooted.
+
+    `driver_branch`: the branch that their GPU drivers move to. Without it each keeps its own.
+    """
 
     names: tuple[str, ...] = ()
     reboots: bool = True
     allowed: Allowed = Allowed()
     question: str = "Install the updates now?"
+    driver_branch: int | None = None
 
     def plan(self, platform: Platform) -> PatchPlan:
         """Raises UsageError for a host that does not exist or is in maintenance, InfraError without an API."""
         cluster = platform.cluster
         chosen = _chosen(cluster, self.names, look(platform))
         probes: ProbesByHost = {
-            h.name: frozenset({updates_of(cluster, h).latest(), kernel_probe(cluster, h), NOTED}) for h in chosen
+            h.name: frozenset({updates_of(cluster, h).latest(), kernel_probe(cluster, h, self.driver_branch), NOTED})
+            for h in chosen
         }
         nodes = [ServingNode(host.name, "", Reason.REBOOT) for host in chosen]
         in_use = {lb.name: frozenset(p for node in nodes for p in node.balancer_probes) for lb in cluster.hosts.lb}
         now = look(platform, more=merged(merged(probes, in_use), leader_probes(cluster)))
-        boots = _boot_states(now, chosen)
+        boots = _boot_states(now, chosen, self.driver_branch)
         marked = {name for name, node in now.nodes.items() if REBOOT in node.annotations}
         away = {n.name for n in nodes if n.name in marked or any(n.has_left(now.seen.of(lb)) for lb in in_use)}
         returning = tuple(h.name for h in chosen if h.name in away or now.seen.of(h.name).value(NOTED) is not None)
@@ -189,7 +194,7 @@ class Patch:
         confirmed = None if person.agreed_before else planned.proposal.plan
         drains = (Leaving(planned.now, [host], Reason.REBOOT, self.allowed) for host in planned.changed)
         rollout = Rollout(platform, person, Reason.REBOOT, self.allowed, interrupted_endpoints(drains))
-        patching = _Patching(rollout, self.reboots, planned.returning, confirmed, planned.drivers)
+        patching = _Patching(rollout, self.reboots, planned.returning, confirmed, planned.drivers, self.driver_branch)
         failed = None
         interrupted = False
         if planned.hosts:
@@ -219,6 +224,7 @@ class _Patching:
     returning: tuple[str, ...]
     confirmed: Plan | None
     drivers: Mapping[str, DriverState]
+    driver_branch: int | None
     rebooted: dict[str, float] = field(default_factory=dict)
     kept: dict[str, tuple[str, ...]] = field(default_factory=dict)
     rebooting: dict[str, bool] = field(default_factory=dict)
@@ -279,7 +285,9 @@ class _Patching:
             rollout.person.note(f"{name} will be rebooted for {', '.join(state.reasons)}")
         first = len(rollout.runs)
         try:
-            rollout.take_out(leaving, lambda one, out: [reboot_phase(cluster, one.host, old[one.host.name], out)])
+            rollout.take_out(
+                leaving, lambda one, out: [reboot_phase(cluster, one.host, old[one.host.name], out, self.driver_branch)]
+            )
         finally:  # A node that was rebooted returns, also where another could not leave.
             self.rebooting |= _reboots_in(rollout.runs[first:])
             runs = [run for run in rollout.runs[first:] if not run.interrupted]
@@ -332,7 +340,9 @@ class _Patching:
     def _booted(self, hosts: Sequence[Host], *, serving: bool = False) -> dict[str, BootState]:
         """The state of those that respond. `serving`: only if what no other machine serves is back too."""
         cluster = self.rollout.platform.cluster
-        probes: ProbesByHost = {host.name: frozenset({kernel_probe(cluster, host), HAPROXY}) for host in hosts}
+        probes: ProbesByHost = {
+            host.name: frozenset({kernel_probe(cluster, host, self.driver_branch), HAPROXY}) for host in hosts
+        }
         is_only_master = serving and tuple(hosts) == cluster.hosts.masters
         seen = self.rollout.platform.look({**probes, API: frozenset({NODES} if is_only_master else ())})
 
@@ -341,7 +351,9 @@ class _Patching:
                 return isinstance(unit := seen.of(host.name).answer(HAPROXY), UnitFact) and unit.active == "active"
             return not is_only_master or seen.api.value(NODES) is not None
 
-        states = {host.name: boot_of(cluster, host, seen.of(host.name)) for host in hosts if serves(host)}
+        states = {
+            host.name: boot_of(cluster, host, seen.of(host.name), self.driver_branch) for host in hosts if serves(host)
+        }
         return {name: state for name, state in states.items() if state}
 
 
@@ -379,14 +391,14 @@ def _with_new_kernel(plan: Plan) -> set[str]:
     return {step.id.host for step in plan.steps if any("linux-image-" in change.diff for change in step.changes)}
 
 
-def _boot_states(now: Situation, hosts: Sequence[Host]) -> dict[str, BootState]:
-    """Raises InfraError where a host did not respond, or apt could not read its repositories."""
+def _boot_states(now: Situation, hosts: Sequence[Host], driver_branch: int | None) -> dict[str, BootState]:
+    """Raises InfraError where a host did not respond, cannot read its repositories, or cannot get `driver_branch`."""
     cluster, seen, needed = now.cluster, now.seen, {host.name for host in (*hosts, *now.cluster.hosts.lb)}
     refuse_problems((p for p in seen.problems if p.host in needed), "Nothing was installed")
     boots = {}
     for host in hosts:
         answer = seen.of(host.name).value(updates_of(cluster, host).latest())
-        boot = boot_of(cluster, host, seen.of(host.name))
+        boot = boot_of(cluster, host, seen.of(host.name), driver_branch)
         # Beside a driver that is unpacked only in part, apt can plan no other updates until that is finished.
         accepted = (0, _APT_ERROR) if boot and boot.driver.stuck else (0,)
         if answer is None or answer.rc not in accepted:
@@ -401,6 +413,12 @@ def _boot_states(now: Situation, hosts: Sequence[Host]) -> dict[str, BootState]:
                 "Nothing was installed: the host did not tell whether it needs a reboot, a kernel or a driver",
                 host=host.name,
                 remedy=f"Run the command again. If that fails too: mlops-infra doctor --limit {host.name}",
+            )
+        if boot.driver.refusal:
+            raise InfraError(
+                f"Nothing was installed: {boot.driver.refusal}",
+                host=host.name,
+                remedy="Leave out --driver-branch, or name only the other hosts (`mlops-infra docs gpu`).",
             )
         boots[host.name] = boot
     return boots

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from mlops_infra.core import Command, Facts, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
@@ -25,19 +26,19 @@ def updates_of(cluster: Cluster, host: Host) -> Updates:
     )
 
 
-def kernel_probe(cluster: Cluster, host: Host) -> Command:
+def kernel_probe(cluster: Cluster, host: Host, branch: int | None = None) -> Command:
     """For `boot_of`."""
-    return boot_probe(_modules(cluster, host), driver_of(cluster, host))
+    return boot_probe(_modules(cluster, host), driver_of(cluster, host, branch))
 
 
-def boot_of(cluster: Cluster, host: Host, facts: Facts) -> BootState | None:
-    return boot_state(facts, kernel_probe(cluster, host), driver_of(cluster, host))
+def boot_of(cluster: Cluster, host: Host, facts: Facts, branch: int | None = None) -> BootState | None:
+    return boot_state(facts, kernel_probe(cluster, host, branch), driver_of(cluster, host, branch))
 
 
-def driver_of(cluster: Cluster, host: Host) -> Driver:
-    """The driver that the host may have, whatever cluster.yaml says."""
+def driver_of(cluster: Cluster, host: Host, branch: int | None = None) -> Driver:
+    """The driver that the host may have, whatever cluster.yaml says. `branch`: the one that was asked for."""
     (driver,) = (addon.driver for addon in host_needs(cluster, host) if addon.driver)
-    return driver
+    return replace(driver, branch=branch)
 
 
 def update_phases(cluster: Cluster, hosts: Iterable[Host]) -> tuple[Phase, ...]:
@@ -46,12 +47,13 @@ def update_phases(cluster: Cluster, hosts: Iterable[Host]) -> tuple[Phase, ...]:
     return tuple(Phase(step.phase, f"Updates of {step.host}", (step,)) for step in steps)
 
 
-def reboot_phase(cluster: Cluster, host: Host, old: BootState, needs: frozenset[StepId]) -> Phase:
+def reboot_phase(cluster: Cluster, host: Host, old: BootState, needs: frozenset[StepId], branch: int | None) -> Phase:
     """Ends before the machine goes down. `old`: the state of the boot that ends."""
     name, masters = f"{host.name}-reboot", cluster.hosts.masters
     # The first of them has had its reboot already.
     successors = tuple(one.name for one in masters if one != host) if host in masters else ()
-    update = DriverUpdate(driver_of(cluster, host), _modules(cluster, host), kernel_probe(cluster, host), old.driver)
+    driver = driver_of(cluster, host, branch)
+    update = DriverUpdate(driver, _modules(cluster, host), kernel_probe(cluster, host, branch), old.driver)
     drivers = (update,) if old.driver.reason else ()
     operation = reboot(host.name, old.boot, successors=successors, vip=_shared_address(cluster, host))
     return Phase(
