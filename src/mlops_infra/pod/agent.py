@@ -34,7 +34,7 @@ from mlops_infra.pod.contract.names import ORDER_FILE
 from mlops_infra.pod.contract.order import Order, Result, Rollout
 from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.contract.run_input import INPUT_TAG
-from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explain_packages, last_output
+from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explain_rejection, last_output
 from mlops_infra.pod.install.git_answers import answer_for_git
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed
@@ -174,7 +174,7 @@ class Agent:
         try:
             release.roll_out(self.installed or Installed({}), files, data, is_model=bool(self.recipe.model))
         except RunError as error:
-            if self.installed and (advice := explain_packages(error.problem, self.recipe)):
+            if advice := explain_rejection(error.problem, self.recipe, has_packages=bool(self.installed)):
                 error.remedy = advice.remedy
             raise
         finally:

@@ -149,3 +149,13 @@ def test_the_error_is_found_before_a_long_report_of_torchrun(tmp_path):
     text = start + b"ModuleNotFoundError: No module named 'cv2'\n" + start + b"frame\n" * 999 + b"ChildFailedError:\n"
     (tmp_path / "log").write_bytes(text)
     assert "opencv-python" in explain_failure(last_output(text[-4096:], tmp_path / "log"), 1, RECIPE, "").remedy
+
+
+def test_error_804_is_explained_for_a_run_and_for_an_engine_that_was_rejected(tmp_path, monkeypatch):
+    said = "RuntimeError: Error 804: forward compatibility was attempted on non supported HW"
+    assert "libcuda is newer" in explain_failure(said, 1, RECIPE, "").problem
+    monkeypatch.setattr(advice, "CONTROL", tmp_path)
+    error = "RuntimeError: Engine core initialization failed."
+    assert advice.explain_rejection(error, RECIPE, has_packages=False) is None
+    (tmp_path / "log").write_text(said)
+    assert "libcuda is newer" in advice.explain_rejection(error, RECIPE, has_packages=False).remedy

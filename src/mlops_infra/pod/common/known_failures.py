@@ -44,8 +44,15 @@ NO_INPUT = Failure(
     "Add -i, which passes your terminal or your input. For a run that nobody watches, remove the question.",
 )
 
+NEWER_LIBCUDA = Failure(
+    r"forward compatibility was attempted on non supported HW|COMPAT_NOT_SUPPORTED_ON_DEVICE",
+    "CUDA has failed with error 804: the image's libcuda is newer than the node's driver, and this GPU cannot use it.",
+    "Use an image for an older CUDA, or ask the administrator to run `mlops-infra up` and `mlops-infra hosts patch`.",
+)
+
 ANYWHERE = (
     _FULL_DISK,
+    NEWER_LIBCUDA,
     Failure("CUDA out of memory", "The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
 )
 """These count anywhere in the end of a program's output."""

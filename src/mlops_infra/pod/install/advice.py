@@ -11,7 +11,7 @@ from typing import NamedTuple
 from mlops_infra.pod.common import providers
 from mlops_infra.pod.common.build_tools import way_to_nvcc
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, OFFERED_AS_OF, UNKNOWN_DAY
-from mlops_infra.pod.common.known_failures import ANYWHERE, IN_THE_LAST_ERROR, NO_INPUT, known_failure
+from mlops_infra.pod.common.known_failures import ANYWHERE, IN_THE_LAST_ERROR, NEWER_LIBCUDA, NO_INPUT, known_failure
 from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.run_input import INPUT_TAG
@@ -76,6 +76,24 @@ def explain_failure(output: str, code: int, recipe: Recipe, report: str) -> Advi
         return Advice(known.problem, known.remedy)
     error = _last_error(output)
     return _for_mlflow(error, recipe) or explain_packages(error, recipe, report) or Advice()
+
+
+def explain_rejection(error: str, recipe: Recipe, *, has_packages: bool) -> Advice | None:
+    """Returns the advice for a rejected version. `has_packages`: the release has installed the project's packages."""
+    if known := known_failure(_with_log_of_replica(error), [NEWER_LIBCUDA]):
+        # A release shows its own problem, and only the remedy of this advice.
+        return Advice(known.problem, f"{known.problem} {known.remedy}")
+    if has_packages:
+        return explain_packages(error, recipe)
+    return None
+
+
+def _with_log_of_replica(error: str) -> str:
+    """Returns a release's error, which has only the replica's last exception, and its log, which has the replica's."""
+    log = CONTROL / "log"
+    if log.is_file():
+        return error + "\n" + log.read_text("utf-8", "replace")
+    return error
 
 
 def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | None:
@@ -282,11 +300,7 @@ def _for_kernels(recipe: Recipe, report: str) -> Advice:
 
 def _for_gpu_of_replica(error: str, recipe: Recipe) -> Advice | None:
     """Returns the advice for a rejected version whose packages do not fit its GPU. A release has no report of that."""
-    # The error has only the replica's last exception. The release has added the replica's log to its own.
-    log = CONTROL / "log"
-    text = error
-    if log.is_file():
-        text += "\n" + log.read_text("utf-8", "replace")
+    text = _with_log_of_replica(error)
     if _NO_KERNEL not in text and _UNFIT_TORCH not in text:
         return None
     if named := _UNFIT_GPU.search(text):

@@ -67,6 +67,8 @@ _VARIABLES = {
     "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true",
     # The working tree comes without its history.
     "GIT_PYTHON_REFRESH": "quiet",
+    # NCCL 2.26, which torch 2.7 brings, otherwise shares memory by NUMA calls that the seccomp profile forbids.
+    "NCCL_CUMEM_HOST_ENABLE": "0",
 }
 
 
