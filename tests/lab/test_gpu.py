@@ -13,7 +13,7 @@ from platform_lab import wait_for
 from ruamel.yaml import YAML
 
 from mlops_infra.addons.gpu.addon import ADDON as GPU
-from mlops_infra.addons.gpu.host import RESTART_PLUGIN
+from mlops_infra.addons.gpu.host import PERSISTENCE_UNIT, RESTART_PLUGIN
 from mlops_infra.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.covers("addons/gpu")]
@@ -118,6 +118,19 @@ def test_the_node_has_the_labels_of_its_gpus(lab):
         assert gpu_labels(lab) == ("NVIDIA-H100-80GB-HBM3", "81559")
     finally:
         lab.on(HOST, "rm /run/nvidia-stand-in/error")
+
+
+def test_persistence_is_on(lab):
+    lab.on(HOST, f"systemctl is-active {PERSISTENCE_UNIT}")
+
+
+def test_a_geforce_card_gets_no_hook_for_an_images_libcuda(lab):
+    look = "cat /run/cdi/k8s.device-plugin.nvidia.com-gpu.json"
+    for card, negation in (("GeForce RTX 4090, 24564", "!"), ("H100 80GB HBM3, 81559", "")):
+        lab.on(HOST, f"echo 'NVIDIA {card}' >/etc/nvidia-stand-in; {RESTART_PLUGIN}")
+        is_so = f"file=$({look}) && {negation} echo $file | grep -q enable-cuda-compat"
+        lab.on(HOST, f"for _ in $(seq 50); do {is_so} && exit; sleep 1; done; exit 1")
+    wait_for(lambda: findings(lab) == {}, 90, 3)
 
 
 def test_the_smoke_test_uses_a_card(lab):

@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from mlops_infra.addons.gpu.addon import ADDON
+from mlops_infra.addons.gpu.addon import _START_PLUGIN, ADDON
 from mlops_infra.addons.gpu.checks import _SMOKE
 from mlops_infra.addons.gpu.driver import DRIVER, PLUGIN_SETTINGS, TOOLKIT
-from mlops_infra.addons.gpu.report import REPORT, driver_findings, probes_of
+from mlops_infra.addons.gpu.report import REPORT, driver_findings, fabric_restart_fault, probes_of
 from mlops_infra.core import ABSENT, CommandFact, Facts, Package, PackageFact, Stat, StatFact
 from mlops_infra.model.checks.gpu import check_gpus
 from mlops_infra.operations.patch import boot_probe
@@ -66,7 +66,9 @@ def test_no_kernel_is_booted_without_the_module(tmp_path, modules, is_declared, 
     if is_loaded:
         (tmp_path / "sys/module/nvidia").mkdir(parents=True)
     script = boot_probe((), replace(DRIVER, is_declared=is_declared)).script
-    said = run(tmp_path, script, modules, dpkg_query="echo hold installed nvidia-dkms-580 580.1", apt_get=":")
+    said = run(
+        tmp_path, script, modules, dpkg_query="echo hold installed nvidia-dkms-580 580.1", apt_get=":", apt_cache=":"
+    )
     assert (f"driver-risk Linux {NEW} has no module nvidia, which the node needs" in said) is is_risk
 
 
@@ -150,9 +152,42 @@ def test_a_missing_fabric_manager_is_found(tmp_path, card, path, package, remedy
     }
     found = findings(run(tmp_path, REPORT.script, "/nvidia.ko", **programs))
     assert [(one.severity, remedy in one.remedy) for one in found] == ([("refuse", True)] if remedy else [])
+    assert all(one.remedy.endswith("&& reboot") for one in found)
     (tmp_path / "proc/77").mkdir()
     (tmp_path / "proc/77/comm").write_text("nv-fabricmanage\n")
     assert findings(run(tmp_path, REPORT.script, "/nvidia.ko", **programs)) == []
+
+
+@pytest.mark.parametrize("starts", [1, 2])
+def test_a_second_start_of_fabric_manager_asks_for_a_reboot(tmp_path, starts):
+    journal = f'case "$*" in *UNIT=nvidia-fabricmanager.service*) yes Started | head -n {starts} ;; esac'
+    said = run(tmp_path, REPORT.script, "/nvidia.ko", nvidia_smi=":", journalctl=journal)
+    fault = fabric_restart_fault(cluster_with().nodes[0], Facts({REPORT: CommandFact(0, said)}))
+    assert bool(fault and fault.reboots) is (starts == 2)
+
+
+@pytest.mark.long
+def test_a_new_host_may_have_a_slow_nvidia_smi(tmp_path):
+    said = run(tmp_path, REPORT.script, "/nvidia.ko", nvidia_smi="sleep 10; echo 'NVIDIA A100, 81920, 580.95.05'")
+    assert findings(said) == []
+
+
+def test_persistence_is_the_remedy_after_a_timeout(tmp_path):
+    said = run(tmp_path, REPORT.script, "/nvidia.ko", timeout="exit 124")
+    assert [one.remedy for one in findings(said)] == ["as root on m: nvidia-smi -pm 1"]
+
+
+@pytest.mark.parametrize(
+    ("cards", "disabled"),
+    [
+        ("NVIDIA L4\nNVIDIA GeForce RTX 4090", "enable-cuda-compat"),
+        ("NVIDIA TITAN RTX", "enable-cuda-compat"),
+        ("NVIDIA H100 80GB HBM3", ""),
+    ],
+)
+def test_only_cards_that_can_use_an_images_libcuda_get_the_hook(tmp_path, cards, disabled):
+    said = run(tmp_path, _START_PLUGIN, chroot=f"echo '{cards}'", nvidia_device_plugin='echo "$CDI_DISABLE_HOOKS"')
+    assert said.strip() == disabled
 
 
 def test_the_smoke_test_starts_cuda():

@@ -197,6 +197,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "gpu.kernel": [lambda: with_gpu("kernel 6.1.0-30-amd64\n")],
     "gpu.xid": [lambda: with_gpu("xid NVRM: Xid (PCI:0000:01:00): 79, pid=7\n")],
     "gpu.cdi": [lambda: with_gpu("stale /usr/lib/libcuda.so.1 no longer exists\n")],
+    "gpu.nvlink": [lambda: with_gpu("fabric-starts 2\n")],
     "gpu.uvm": [lambda: with_gpu("without-uvm /var/run/cdi/k8s.device-plugin.nvidia.com-gpu.json\n")],
     "gpu.plugin": [lambda: with_gpu("", allocatable=1)],
     "folders.readable": [lambda: Platform(cluster=cluster_of(ml={"folders": [{"name": "sets", "path": "/data"}]}))],

@@ -31,6 +31,16 @@ _CDI = {"plugins": {"io.containerd.grpc.v1.cri": {"enable_cdi": True}}}
 _NRI = {"io.containerd.nri.v1.nri": {"disable": False}}
 """With NRI the operator's toolkit does not write containerd's configuration (nvidia-ctk-installer, main.go)."""
 _ARCHITECTURES = ("x86_64", "aarch64")
+_START_PLUGIN = """\
+case $(chroot /driver-root nvidia-smi --query-gpu=name --format=csv,noheader) in
+  *GeForce* | *TITAN*) export CDI_DISABLE_HOOKS=enable-cuda-compat ;;
+esac
+exec nvidia-device-plugin
+"""
+"""This hook prefers an image's newer libcuda to the host's, and on these cards CUDA then fails with error 804.
+
+The plugin's file of settings has no key for it, and one DaemonSet serves all hosts, so each pod decides at its start.
+"""
 
 
 def _objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ...]:
@@ -49,6 +59,7 @@ def _objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ...]:
         {"name": "cdi", "hostPath": {"path": "/run/cdi", "type": "DirectoryOrCreate"}},
     ]
     (plugin,) = pod["containers"]
+    plugin["command"] = ["sh", "-c", _START_PLUGIN]
     plugin["securityContext"] = {"privileged": True}
     plugin["volumeMounts"] += [
         {"name": "driver-root", "mountPath": "/driver-root", "readOnly": True},

@@ -78,6 +78,11 @@ _CHECKS = (
         report.fabric_fault, "gpu.driver",
     ),
     _check(
+        "gpu.nvlink", "Has Fabric Manager run without a restart since the boot?",
+        'After a restart NCCL fails with "Failed to bind NVLink SHARP" until the GPUs are reset.',
+        report.fabric_restart_fault, "gpu.fabric",
+    ),
+    _check(
         "gpu.kernel", "Does the next kernel have NVIDIA's module?",
         "Without it the node returns from its next reboot Ready, but without GPUs.", report.next_kernel_fault,
     ),

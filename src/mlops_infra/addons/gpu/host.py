@@ -1,4 +1,4 @@
-"""The `gpu-hosts` phase: NVIDIA's toolkit, the hold of the driver, the device plugin's settings, and metrics."""
+"""The `gpu-hosts` phase: NVIDIA's toolkit, the driver's hold and persistence, the plugin's settings, and metrics."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from mlops_infra.render import to_yaml
 from mlops_infra.resources import Directory, File, Packages, restart_unit
 
 __all__ = [
+    "PERSISTENCE_UNIT",
     "RESTART_PLUGIN",
     "SOURCE",
     "gpu_hosts",
@@ -58,6 +59,21 @@ RestartSec=15
 [Install]
 WantedBy=multi-user.target
 """
+PERSISTENCE_UNIT = "mlops-infra-gpu-persistence.service"
+_PERSISTENCE = """\
+# Written by mlops-infra: without persistence each program initialises all idle GPUs anew, which can take half a minute.
+[Unit]
+Description=Persistence mode of the GPUs
+After=nvidia-persistenced.service
+
+[Service]
+# A broken driver must hold up neither the boot nor `up`, so nothing waits for this, and it may fail.
+ExecStart=-nvidia-smi -pm 1
+RemainAfterExit=yes
+
+[Install]
+WantedBy=multi-user.target
+"""
 _KERNEL = """\
 // Written by mlops-infra: a kernel that arrives unattended may lack NVIDIA's module. `hosts patch` updates both.
 Unattended-Upgrade::Package-Blacklist { "^linux-(?!libc-dev|firmware|base)"; };
@@ -94,6 +110,7 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
     if not cluster.mirrors.apt:
         found.append(DistributionRepository(SOURCE.name, SOURCE.url, context.apt_key(SOURCE.key), suites="/"))
     found += [addon_health(cluster, host, (toolkit, settings), "gpu"), NOTE_HOLDS, toolkit, HOLD, settings]
+    found += running_service(PERSISTENCE_UNIT, _PERSISTENCE)
     if cluster.host.unattended_upgrades == "exclude":
         found.append(File("/etc/apt/apt.conf.d/53mlops-infra-gpu", _KERNEL))
     if cluster.has_monitoring:

@@ -10,7 +10,7 @@ from shlex import quote
 from typing import Any, Literal
 
 from mlops_infra.addons.gpu.driver import DRIVER, PLUGIN_SETTINGS, TOOLKIT
-from mlops_infra.addons.gpu.host import RESTART_PLUGIN, is_managed, resource_of
+from mlops_infra.addons.gpu.host import PERSISTENCE_UNIT, RESTART_PLUGIN, is_managed, resource_of
 from mlops_infra.core import Command, Facts, Package, Probe, Stat, System
 from mlops_infra.core.foreign_work import GPU_PROCESSES
 from mlops_infra.kube.probes import NODES, PODS
@@ -24,7 +24,9 @@ from mlops_infra.phases.preflight.finding import PreflightFinding
 __all__ = ["REPORT", "Fault", "GpuType", "driver_findings", "gpu_types", "probes_of", "status_line"]
 
 _SCRIPT = Path(__file__).with_name("report.sh").read_text("utf-8")
-REPORT = Command("gpu", f"module_file={quote(DRIVER.module_file)}\n{_SCRIPT}", timeout=15)
+REPORT = Command(
+    "gpu", f"module_file={quote(DRIVER.module_file)}\npersistence_unit={PERSISTENCE_UNIT}\n{_SCRIPT}", timeout=100
+)
 _NEEDS_RESET = re.compile(r"NVRM: Xid \([^)]*\): (46|48|79|95|119|120|154)\b")
 _NO_NOUVEAU = "echo 'blacklist nouveau' >/etc/modprobe.d/no-nouveau.conf && update-initramfs -u"
 _HEADERS = "apt-get install -y --reinstall linux-headers-{}"
@@ -193,6 +195,9 @@ def driver_fault(_: Host, facts: Facts) -> Fault | None:
     if "version mismatch" in error:
         cause = "its packages were updated, and the earlier module is still loaded"
         return Fault("NVIDIA's driver and its libraries have different versions", error, cause, reboots=True)
+    if "does not respond" in error:
+        cause = "without persistence it initialises every idle GPU first; if it stays slow with it, a GPU is broken"
+        return Fault("NVIDIA's driver does not respond in time", error, cause, "nvidia-smi -pm 1")
     if "not installed" in error:
         is_ubuntu = system is None or system.os_id == "ubuntu"
         if _values(facts, "module"):
@@ -214,16 +219,28 @@ def fabric_fault(_: Host, facts: Facts) -> Fault | None:
     brief = "CUDA cannot start: the GPUs have NVSwitches, and Fabric Manager does not run"
     driver = cards[0].rpartition(", ")[2]
     installed = _values(facts, "fabric-manager")
+    # If it has run before in this boot, NCCL fails after its start until the GPUs are reset.
     start = "systemctl enable --now nvidia-fabricmanager"
     if driver in installed:
         cause = "its service is stopped or has failed; `journalctl -u nvidia-fabricmanager` tells why"
-        return Fault(brief, evidence, cause, start)
+        return Fault(brief, evidence, cause, start, reboots=True)
     cause = f"it has version {installed[0]}, and the driver {driver}" if installed else "its package is not installed"
     # Newer packages from NVIDIA have no branch in their name.
     names = (f"nvidia-fabricmanager-{driver.partition('.')[0]}", "nvidia-fabricmanager")
     subnet_manager = " nvlsm" if cards[0].startswith("NVIDIA B") else ""
     install = " || ".join(f"{_INSTALL} {name}={driver}-*{subnet_manager}" for name in names)
-    return Fault(brief, evidence, cause, f"{install} && {start}")
+    return Fault(brief, evidence, cause, f"{install} && {start}", reboots=True)
+
+
+def fabric_restart_fault(_: Host, facts: Facts) -> Fault | None:
+    if not (starts := _values(facts, "fabric-starts")):
+        return None
+    return Fault(
+        "Fabric Manager was restarted: NCCL may fail with three or more GPUs",
+        f"nvidia-fabricmanager.service has started {starts[0]} times since the boot",
+        "after its restart the GPUs need a reset, which a reboot does",
+        reboots=True,
+    )
 
 
 def next_kernel_fault(_: Host, facts: Facts) -> Fault | None:

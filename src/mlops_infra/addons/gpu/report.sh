@@ -2,11 +2,17 @@
 boot=/boot
 library=/lib/modules
 cdi=/run/cdi
-# With a broken GPU nvidia-smi may outlive every signal. It must not hold the pipes and the batch lock of the caller then.
-said=$(timeout 8 nvidia-smi --query-gpu=name,memory.total,driver_version --format=csv,noheader,nounits 2>&1 3>&- 4>&- 9>&-)
+# Until `up` has turned persistence on, nvidia-smi initialises every idle card first.
+seconds=60
+[ ! -e "/etc/systemd/system/${persistence_unit:?}" ] || seconds=8
+# With a broken GPU nvidia-smi may outlive every signal. So `timeout` waits for a shell, and nvidia-smi holds neither the
+# pipes nor the batch lock of the caller.
+# shellcheck disable=SC2016
+said=$(timeout "$seconds" sh -c 'said=$("$@" 2>&1); status=$?; echo "$said"; exit $status' sh \
+  nvidia-smi --query-gpu=name,memory.total,driver_version --format=csv,noheader,nounits 2>/dev/null 3>&- 4>&- 9>&-)
 case $? in
   0) printf '%s\n' "$said" | sed -n 's/^.*, [^,]*, [0-9.]*$/card &/p' ;;
-  124) echo "error nvidia-smi does not respond" ;;
+  124) echo "error nvidia-smi does not respond within $seconds s" ;;
   127) echo "error nvidia-smi is not installed" ;;
   *) echo "error $(printf '%s\n' "$said" | head -n 1)" ;;
 esac
@@ -15,11 +21,14 @@ switches=$(ls -A /proc/driver/nvidia-nvswitch/devices 2>/dev/null | head -n 1)
 case $said in *"NVIDIA B"[0-9]*) is_blackwell=yes ;; *) is_blackwell= ;; esac
 if [ -n "$switches$is_blackwell" ] && ! grep -qsx nv-fabricmanage /proc/[0-9]*/comm; then
   [ -z "$switches" ] || echo "no-fabric the driver lists the NVSwitch $switches"
-  [ -n "$switches" ] || ! timeout 4 nvidia-smi -q -i 0 2>&1 3>&- 4>&- 9>&- | grep -A 1 '^ *Fabric$' | grep -q ': In Progress' ||
+  [ -n "$switches" ] || ! timeout $((seconds / 2)) nvidia-smi -q -i 0 2>&1 3>&- 4>&- 9>&- | grep -A 1 '^ *Fabric$' | grep -q ': In Progress' ||
     echo "no-fabric nvidia-smi -q shows the fabric's state as In Progress"
   dpkg-query -W -f '${db:Status-Status} ${Package} ${Version}\n' 'nvidia-fabricmanager*' 2>/dev/null |
     sed -nE 's/^installed nvidia-fabricmanager(-[0-9]+)? ([0-9]+:)?([^-]*).*/fabric-manager \3/p'
 fi
+# This is the ID of systemd's message that a unit has started.
+starts=$(journalctl -q -b -o cat UNIT=nvidia-fabricmanager.service MESSAGE_ID=39f53479d3a045ac8e11786248231fbf | wc -l)
+[ "$starts" -le 1 ] || echo "fabric-starts $starts"
 [ ! -d /sys/module/nouveau ] || echo "nouveau loaded"
 [ ! -d /sys/module/nvidia ] || echo "module loaded"
 running=$(uname -r)
