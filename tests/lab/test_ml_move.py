@@ -42,12 +42,12 @@ def test_the_platform_works_at_its_new_address(lab):
     assert "already" in lab.run(*MOVE).stderr
 
     fingerprint = lab.on("master-1", "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub").split()[1]
-    lab.on("master-1", f"sysctl -w net.ipv4.conf.eth0.promote_secondaries=1; ip address add {NEW}/24 dev eth0")
+    lab.on("master-1", f"ip address add {NEW}/24 dev eth0")
     for file in (lab.config, state_of(lab.instance) / "lab.json"):
         replace_address(file)
     lab("--lab", "hosts", "trust", "--fingerprint", fingerprint, "--yes")
     assert "still has its old address" in lab.run(*MOVE).stderr
-    lab.on("master-1", f"ip address del {OLD}/24 dev eth0; sync")
+    lab.on("master-1", f"sed -i s/{OLD}/{NEW}/ /etc/systemd/network/10-lab.network; sync")
     lab("lab", "fail", "power", "master-1")
     lab.run("lab", "heal")
     assert OLD not in lab.on("master-1", "ip address")

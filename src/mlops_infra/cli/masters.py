@@ -83,16 +83,11 @@ def move(ctx: typer.Context) -> int:
 
     Exit codes: as `backup restore`.
     """
-    from mlops_infra.app.restore.move import Move, Moved, MoveMaster
+    from mlops_infra.app.restore.move import MoveMaster
     from mlops_infra.ui.backup import steps_of
-    from mlops_infra.ui.backup_restore import restore_views
-    from mlops_infra.ui.move import move_text, moved_shape, moved_text
-    from mlops_infra.ui.terminal import as_text
+    from mlops_infra.ui.move import move_views, moved_shape
 
     options = options_of(ctx)
     options.refuse_limit("the platform has one host")
-    views = restore_views(verbose=options.verbose)
-    views[Move] = as_text(lambda planned, _: move_text(planned))
-    views[Moved] = as_text(lambda moved, _: moved_text(moved))
-    terminal = flow.terminal_of(options, views)
+    terminal = flow.terminal_of(options, move_views(verbose=options.verbose))
     return flow.apply(flow.request_of(options), terminal, MoveMaster(steps_of(terminal.out)), moved_shape).exit_code

@@ -28,7 +28,7 @@ STEPS = {
     "fetch": "fetching and encrypting",
     "verify": "decrypting the bundle and comparing every file",
     "keys": "listing changes since the snapshot",
-    "prepare": "preparing the bare hosts",
+    "prepare": "preparing the hosts",
     "volumes": "restoring the volumes that are missing",
     "upload": "uploading the snapshot",
     "cluster": "restoring the cluster",

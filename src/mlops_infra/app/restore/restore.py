@@ -59,11 +59,11 @@ from mlops_infra.phases.user_pods import POLICY
 from mlops_infra.transport import Session, Transport
 
 __all__ = [
-    "ADDRESS_PHASES",
     "BARE_PHASES",
     "RestorePlan",
     "apply_restore",
     "emptied",
+    "phases_before",
     "phases_of",
     "plan_restore",
     "volumes_on_nodes",
@@ -71,8 +71,6 @@ __all__ = [
 
 BARE_PHASES = frozenset({"hosts", "firewall", "firewall-kept", "runtime", "lb", "masters", "restic"})
 """What `up` installs on bare hosts before a cluster can be restored to them."""
-ADDRESS_PHASES = frozenset({"hosts", "firewall", "firewall-kept", "lb"})
-"""What has to know a master's new address before its control plane starts."""
 _SAVES_VOLUMES = "backup.volumes.enabled"
 
 
@@ -216,6 +214,16 @@ def _endpoints_in(keys: bytes) -> tuple[str, ...]:
         for kind in ("deployments", "secrets")
     )
     return tuple(f"{namespace}/{name}" for namespace, name in sorted(deployments & secrets))
+
+
+def phases_before(cluster: Cluster, plan: RestorePlan) -> frozenset[str]:
+    """Returns the phases of `up` that the hosts need before the restore."""
+    if not plan.has_moved:
+        return BARE_PHASES
+    # The kubelet's phase would wait for the API, and HAProxy on the master for that phase.
+    if cluster.hosts.lb:
+        return frozenset({"hosts", "lb"})
+    return frozenset({"hosts"})
 
 
 def _bare_balancers(cluster: Cluster, hosts: Mapping[str, HostState], masters: Sequence[str]) -> tuple[str, ...]:

@@ -24,11 +24,10 @@ from mlops_infra.app.restore.endpoint_callers import read_callers
 from mlops_infra.app.restore.missing_volumes import Refilled, restore_emptied, restore_missing
 from mlops_infra.app.restore.recover_site import is_config_of, recover_generated, recover_site
 from mlops_infra.app.restore.restore import (
-    ADDRESS_PHASES,
-    BARE_PHASES,
     RestorePlan,
     apply_restore,
     emptied,
+    phases_before,
     plan_restore,
 )
 from mlops_infra.app.restore.restore_preflight import PATIENCE
@@ -158,7 +157,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
             platform = platform.with_context(context, overwrite=True)
         if planned.needs_preparing:
             self.steps.start("prepare")
-            _prepare(platform, person, ADDRESS_PHASES if planned.has_moved else BARE_PHASES)
+            _prepare(platform, person, phases_before(platform.cluster, planned))
         volumes = Refilled()
         if planned.has_volumes:
             self.steps.start("volumes")
