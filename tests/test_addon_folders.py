@@ -37,6 +37,7 @@ SETTINGS = {
     "app/user_files/tls.py": "ingress.domain ingress.tls",  # it reads all certificate files
     "cli/lab.py": "ingress.domain",
     "app/next_steps.py": "ingress.domain",  # the DNS record that `up` asks for
+    "app/restore/move.py": "ingress.domain",  # the DNS record that has to follow
     "app/status.py": "ingress.domain ml.has_stores",  # whether it reads the ingress's address, and the grants
     "doctor/checks/backup.py": "monitoring.backup_max_age",  # the key applies without monitoring too
     "doctor/evidence/prometheus.py": "has_monitoring",  # whether the alerts of other add-ons can be asked for

@@ -168,9 +168,7 @@ def server(request, tmp_path_factory, can_have_a_lab):
             )
         say("filling the lab's mirror")
         fill_mirror(lab, ("seaweedfs", "ml-backup") if is_behind_proxy else ())
-        debs = image_packages(
-            "prove", ("python3-venv", "git"), MirrorLayout(sites.mirror).products, say
-        )
+        debs = image_packages("prove", ("python3-venv", "git"), MirrorLayout(sites.mirror).products, say)
         shown(*PROGRAM, "lab", "up", "--install", "--no-mirror", "--yes", env=lab.environment)
         say("publishing it as the public sites")
         sites.publish(substitutes(lab.config), {"trixie": sorted(debs.glob("*.deb"))})

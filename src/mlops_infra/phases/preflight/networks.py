@@ -69,5 +69,5 @@ def _overlaps(host: Host, report: HostReport, routes: list[Route], key: str, cid
             f"the network {widest} on {interface} overlaps `network.{key}`, {ours}",
             "the platform takes these addresses for itself, so this host and its pods cannot reach the site's",
             f"for a new platform, choose another `network.{key}` in cluster.yaml, or with "
-            f"`init --{key.replace('_', '-')}`; or move that network: ip route show table all dev {interface}",
+            f"the option --{key.replace('_', '-')} of `init`; or move that network: ip route show table all dev {interface}",
         )

@@ -21,8 +21,10 @@ def masked(pieces: Iterable[bytes], secrets: Collection[bytes]) -> Iterator[byte
         if held or len(piece) >= _SMALLEST_BUFFER:
             end = min((_start_of_cut(secret, text) for secret in secrets), default=end)
         held = text[end:]
-        yield text[:end]
-    yield held
+        if end:
+            yield text[:end]
+    if held:
+        yield held
 
 
 def _start_of_cut(secret: bytes, text: bytes) -> int:
