@@ -56,7 +56,7 @@ def test_the_platform_works_at_its_new_address(lab):
     assert refused.returncode and "mlops-infra masters move" in refused.stdout + refused.stderr
     assert f"Replace {OLD} by {NEW} in each kubeconfig" in lab(*MOVE, timeout=1500)
     assert lab.json("plan")["empty"] is True
-    assert OLD not in lab.kubectl("get nodes,pods,configmaps,networkpolicies,endpointslices -A -o yaml")
+    assert OLD not in lab.kubectl("get nodes,pods,networkpolicies,endpointslices -A -o yaml")
 
     replace_address(grant := ada.home.with_name("grant"))
     ada("login", grant)

@@ -82,7 +82,13 @@ def judged(
         expected = context.maintenance - chosen
         plan = replace(plan, problems=tuple(p for p in plan.problems if p.host not in expected or not p.unreachable))
     findings = (
-        *judge(cluster, {**seen.facts, API: seen.api}, adopt=request.adopt, replace=request.replace),
+        *judge(
+            cluster,
+            {**seen.facts, API: seen.api},
+            adopt=request.adopt,
+            replace=request.replace,
+            restores=request.restores,
+        ),
         *earlier_findings,
         *_size_findings(cluster, request, phases, plan, seen),
         *_broken_addons(plan),
@@ -90,7 +96,7 @@ def judged(
         *_api_findings(context, request, phases, plan, seen),
         *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
     )
-    if request.restores and len(cluster.hosts.masters) == 1:  # A restore gives the only master its new address.
+    if request.restores and cluster.can_move:  # A restore gives the only master its new address.
         findings = tuple(finding for finding in findings if not finding.ends_with_reset)
     if not request.follows:  # The plan that follows a removal is made while the node is still there.
         findings += tuple(unnamed_node_findings(cluster, orphans_of(cluster, seen.api).values()))

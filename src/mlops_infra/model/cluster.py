@@ -136,6 +136,11 @@ class Cluster(Section):
         return self.hosts.masters[0].node_address
 
     @property
+    def can_move(self) -> bool:
+        """Whether a restore can rebuild the platform at a new address. An adopted master would lose its own flags."""
+        return len(self.all_hosts) == 1 and not self.hosts.masters[0].adopted
+
+    @property
     def endpoint_port(self) -> int:
         """The port of the API at the endpoint: the port of the load balancer if there is one."""
         return self.lb.api_port if self.hosts.lb or self.lb.external or self.lb.vip else MASTER_PORT

@@ -78,6 +78,8 @@ class Restore:
     version: str
     sha256: str
     revision: int
+    has_moved: bool = False
+    """Whether the only master has a new address."""
 
     @property
     def work(self) -> str:

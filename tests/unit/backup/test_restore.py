@@ -206,7 +206,10 @@ def test_the_only_master_is_rebuilt_at_a_new_address_but_is_no_copy(tmp_path, ho
     masters = "hosts:\n  masters: [{name: m1, address: 10.0.0.1}]\n"
     config.write_text("name: demo\nssh: {user: ops}\nversions: {kubernetes: 1.31.4}\n" + masters)
     hosts.said["m1"] += f"peer https://{joined_as}:2380\n"
-    plan = planned(open_site(config), hosts)
+    if rebuilt:
+        with pytest.raises(InfraError, match="its data is there"):
+            planned(open_site(config), hosts)
+    plan = planned(open_site(config), hosts, roll_back=True)
     assert (plan.rebuilt, plan.has_moved, plan.may_be_to_bare_hosts) == (rebuilt, bool(rebuilt), False)
 
 

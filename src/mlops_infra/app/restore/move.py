@@ -48,16 +48,16 @@ class MoveMaster(PlatformChange[Move, Moved]):
 
     def plan(self, platform: Platform) -> Move:
         cluster = platform.cluster
-        if len(cluster.all_hosts) > 1:
+        if not cluster.can_move:
             raise UsageError(
-                "Only a platform of one host can move this way",
+                "Only a platform of one host, which mlops-infra has built, can move this way",
                 remedy="A worker only needs its new address in cluster.yaml, and `up`. For one of several masters: "
-                "mlops-infra masters replace NAME --address ADDRESS",
+                "mlops-infra masters replace NAME --address ADDRESS. Any other master needs its old address back.",
             )
         master = cluster.hosts.masters[0]
         new = master.node_address
         state = observe_hosts(platform.context, platform.transport)[0][master.name]
-        if not all(restore.finished for restore in state.restores):
+        if state.stopped_manifest:
             raise InfraError(
                 "a move or a restore was interrupted",
                 host=master.name,

@@ -116,7 +116,7 @@ class RestorePlan:
     @property
     def may_be_to_bare_hosts(self) -> bool:
         """The masters that an interrupted restore has rebuilt are no longer bare."""
-        return self.resumes or (set(self.rebuilt) == set(self.masters) and not self.has_moved)
+        return not self.has_moved and (self.resumes or set(self.rebuilt) == set(self.masters))
 
     @property
     def needs_preparing(self) -> bool:
@@ -163,7 +163,14 @@ def plan_restore(
         # These masters keep their Kubernetes, also where cluster.yaml names none.
         check_versions(manifest, present, str(path))
     only = cluster.hosts.masters[0]
-    has_moved = len(masters) == 1 and not rebuilt and hosts[only.name].has_moved_to(only.node_address)
+    has_moved = cluster.can_move and hosts[only.name].has_moved_to(only.node_address)
+    if has_moved and hosts[only.name].data and token is None and not roll_back:
+        raise InfraError(
+            "etcd is down because this host has a new address, but its data is there",
+            host=only.name,
+            cause="A restore would discard all changes since the backup.",
+            remedy="mlops-infra masters move. To go back to the backup all the same: add --roll-back",
+        )
     if has_moved:
         rebuilt = (only.name,)
     files, ignored = master_files(manifest, cluster) if rebuilt else ((), ())
@@ -216,13 +223,11 @@ def _endpoints_in(keys: bytes) -> tuple[str, ...]:
     return tuple(f"{namespace}/{name}" for namespace, name in sorted(deployments & secrets))
 
 
-def phases_before(cluster: Cluster, plan: RestorePlan) -> frozenset[str]:
+def phases_before(plan: RestorePlan) -> frozenset[str]:
     """Returns the phases of `up` that the hosts need before the restore."""
     if not plan.has_moved:
         return BARE_PHASES
     # The kubelet's phase would wait for the API, and HAProxy on the master for that phase.
-    if cluster.hosts.lb:
-        return frozenset({"hosts", "lb"})
     return frozenset({"hosts"})
 
 
@@ -335,7 +340,7 @@ def phases_of(context: SiteContext, plan: RestorePlan, identity: Mapping[str, by
         for host in cluster.hosts.masters
     )
     etcd, snapshot = plan.manifest.etcd, plan.manifest.files[SNAPSHOT]
-    restore = Restore(plan.token, masters, str(etcd["version"]), snapshot[1], int(etcd["revision"]))
+    restore = Restore(plan.token, masters, str(etcd["version"]), snapshot[1], int(etcd["revision"]), plan.has_moved)
     return restore_phases(cluster, phase_context(context, masters[0].name), restore, plan.rejoined)
 
 

@@ -157,7 +157,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
             platform = platform.with_context(context, overwrite=True)
         if planned.needs_preparing:
             self.steps.start("prepare")
-            _prepare(platform, person, phases_before(platform.cluster, planned))
+            _prepare(platform, person, phases_before(planned))
         volumes = Refilled()
         if planned.has_volumes:
             self.steps.start("volumes")

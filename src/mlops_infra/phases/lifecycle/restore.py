@@ -45,8 +45,7 @@ def endpoint_phase(restore: Restore, rejoining: tuple[str, ...]) -> Phase:
     ready = frozenset(StepId("restore-api", m.name) for m in restore.masters)
     first = restore.masters[0]
     operations = [restore.absent(first, rejoining)]
-    # Only the only master can move. After an interruption it is no longer known whether it has.
-    if len(restore.masters) == 1:
+    if restore.has_moved:
         operations.append(restore.new_address(first))
     step = Step("restore-open", first.name, operations=tuple(operations), needs=ready)
     return Phase("restore-open", "The endpoint", (step,))

@@ -55,7 +55,12 @@ def probes(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
 
 
 def judge(
-    cluster: Cluster, facts: Mapping[str, Facts], *, adopt: bool = False, replace: Collection[str] = ()
+    cluster: Cluster,
+    facts: Mapping[str, Facts],
+    *,
+    adopt: bool = False,
+    replace: Collection[str] = (),
+    restores: bool = False,
 ) -> tuple[PreflightFinding, ...]:
     """Findings, the worst first. `facts`: of the hosts that responded, and at `API` of the Kubernetes API.
 
@@ -67,6 +72,7 @@ def judge(
     systems = {n: s for n, f in facts.items() if (s := f.value(System())) is not None}
     cards: dict[str, str] = {}
     api = facts.get(API, Facts())
+    is_new_platform = not restores and all(report.is_new for report in reports.values())
     has_configuration = read_configuration(api) is not None
     for host in cluster.all_hosts:
         if host.name in systems:
@@ -76,7 +82,7 @@ def judge(
         if report := reports.get(host.name):
             cards[host.name] = report.mac
             found += _source(host, report)
-            found += network_findings(cluster, host, report)
+            found += network_findings(cluster, host, report, is_new_platform=is_new_platform)
             found += _state(cluster, host, report, adopt=adopt, is_replaced=host.name in replace)
             found += used_findings(cluster, host, report, facts[host.name])
             if report.kubeadm and not has_configuration:
@@ -258,15 +264,17 @@ def _state(
             "move its settings to `containerd.config` in cluster.yaml and remove the file",
         )
     if role == "master" and report.advertised not in ("", host.node_address):
-        restore = f"restore {report.advertised}, on the machine and in cluster.yaml"
+        remedy = f"restore {report.advertised}, on the machine and in cluster.yaml"
+        if cluster.can_move:
+            remedy += "; or move the platform to the new address: mlops-infra masters move"
+        elif len(cluster.hosts.masters) > 1:
+            remedy += f"; or let it join again: mlops-infra masters replace {host.name} --allow-reset"
         yield PreflightFinding(
             host.name,
             "refuse",
             f"this master joined as {report.advertised}, and cluster.yaml gives it {host.node_address}",
             "etcd and the certificates of a master keep the address with which it joined",
-            f"{restore}; or move the platform to the new address: mlops-infra masters move"
-            if len(cluster.hosts.masters) == 1
-            else f"{restore}; or let it join again: mlops-infra masters replace {host.name} --allow-reset",
+            remedy,
             ends_with_reset=True,
         )
     if report.prepared:

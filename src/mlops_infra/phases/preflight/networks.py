@@ -16,12 +16,18 @@ from mlops_infra.phases.preflight.routes import Route
 __all__ = ["network_findings"]
 
 _OWN_INTERFACES = (*PLUGIN_INTERFACES, "kube-ipvs0", "nodelocaldns")
+_PREFIX_OF_A_NODE = 24
 _WIDE_PREFIX = 8
 """A route with a prefix up to this length, such as a VPN's 10.0.0.0/8, says nothing about the addresses in use."""
 
 
-def network_findings(cluster: Cluster, host: Host, report: HostReport) -> Iterator[PreflightFinding]:
-    """A lease is only a warning, because clouds lease fixed addresses. It is named until the host is in service."""
+def network_findings(
+    cluster: Cluster, host: Host, report: HostReport, *, is_new_platform: bool
+) -> Iterator[PreflightFinding]:
+    """A lease is only a warning, because clouds lease fixed addresses. It is named until the host is in service.
+
+    An overlap refuses only a new platform, because an existing one cannot choose other ranges.
+    """
     if report.leased_on and report.is_new:
         yield PreflightFinding(
             host.name,
@@ -34,8 +40,8 @@ def network_findings(cluster: Cluster, host: Host, report: HostReport) -> Iterat
     has_unknown_routes = report.kubeadm and (host.adopted or not cluster.network.is_ours)
     if host in cluster.nodes and not has_unknown_routes:
         routes = [route for route in report.routes if _is_of_the_site(cluster, report, route)]
-        yield from _overlaps(host, report, routes, "pod_cidr", cluster.network.pod_cidr)
-        yield from _overlaps(host, report, routes, "service_cidr", cluster.network.service_cidr)
+        for key, cidr in (("pod_cidr", cluster.network.pod_cidr), ("service_cidr", cluster.network.service_cidr)):
+            yield from _overlaps(host, routes, key, cidr, may_refuse=is_new_platform)
 
 
 def _is_of_the_site(cluster: Cluster, report: HostReport, route: Route) -> bool:
@@ -52,8 +58,8 @@ def _is_of_the_site(cluster: Cluster, report: HostReport, route: Route) -> bool:
     return not has_been_a_node and all(route.gateway != node.node_address for node in cluster.nodes)
 
 
-def _overlaps(host: Host, report: HostReport, routes: list[Route], key: str, cidr: str) -> Iterator[PreflightFinding]:
-    """One finding for each interface, about its widest network. A new node is refused if that is inside the range."""
+def _overlaps(host: Host, routes: list[Route], key: str, cidr: str, *, may_refuse: bool) -> Iterator[PreflightFinding]:
+    """One finding for each interface, about its widest network. Only one inside the range can refuse."""
     ours = ip_network(cidr)
     by_interface: dict[str, list[Route]] = {}
     for route in routes:
@@ -61,7 +67,11 @@ def _overlaps(host: Host, report: HostReport, routes: list[Route], key: str, cid
             by_interface.setdefault(route.interface, []).append(route)
     for interface, overlapping in by_interface.items():
         inside = [route.network for route in overlapping if route.network.prefixlen >= ours.prefixlen]
-        severity: Severity = "refuse" if inside and report.is_new else "warn"
+        # A reset may have left Flannel's routes to nodes that cluster.yaml no longer names.
+        may_be_left = key == "pod_cidr" and all(
+            route.gateway and route.network.prefixlen == _PREFIX_OF_A_NODE for route in overlapping
+        )
+        severity: Severity = "refuse" if inside and may_refuse and not may_be_left else "warn"
         widest = min(inside or [route.network for route in overlapping], key=lambda network: network.prefixlen)
         yield PreflightFinding(
             host.name,
@@ -69,5 +79,6 @@ def _overlaps(host: Host, report: HostReport, routes: list[Route], key: str, cid
             f"the network {widest} on {interface} overlaps `network.{key}`, {ours}",
             "the platform takes these addresses for itself, so this host and its pods cannot reach the site's",
             f"for a new platform, choose another `network.{key}` in cluster.yaml, or with "
-            f"the option --{key.replace('_', '-')} of `init`; or move that network: ip route show table all dev {interface}",
+            f"the option --{key.replace('_', '-')} of `init`; "
+            f"or move that network: ip route show table all dev {interface}",
         )
