@@ -78,8 +78,8 @@ def replace(
 def move(ctx: typer.Context) -> int:
     """Move a platform of one host to that host's new address.
 
-    First give the machine its new address, and write it into cluster.yaml. This backs up the present state, restores
-    it with new certificates, and says what users have to change. Volumes, grants and endpoints stay.
+    First give the machine its new address, write it into cluster.yaml, and run `hosts trust`. This backs up the present
+    state, restores it with new certificates, and says what users have to change. Volumes, grants and endpoints stay.
 
     Exit codes: as `backup restore`.
     """

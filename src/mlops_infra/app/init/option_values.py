@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from ipaddress import ip_network
 from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
@@ -47,7 +48,7 @@ def refuse_invalid(values: Mapping[str, object], hosts: Mapping[str, Sequence[st
     problems = []
     for option, value in values.items():
         if value:
-            problems += _problems(option, _TYPES[option], value)
+            problems += _problems(option, _TYPES[option], value) or _range_problems(option, str(value))
     for role, given in hosts.items():
         for number, text in enumerate(given, 1):
             host = parse_host(text, role, number)
@@ -64,6 +65,18 @@ def refuse_invalid(values: Mapping[str, object], hosts: Mapping[str, Sequence[st
             details="\n".join(problems[1:]),
             remedy="correct the command, and run `mlops-infra init` again; nothing was written",
         )
+
+
+def _range_problems(option: str, value: str) -> list[str]:
+    """What is wrong with a range of pods or Services that is a valid network."""
+    if not option.endswith("-cidr"):
+        return []
+    if "/" not in value:
+        return [f"{option}: {value} lacks the length of its prefix, such as /16"]
+    network = ip_network(value)
+    if network.is_global or network.is_multicast:
+        return [f"{option}: {value} is not a private network; take one such as 172.20.0.0/16"]
+    return []
 
 
 def _problems(option: str, kind: Any, value: object) -> list[str]:

@@ -10,7 +10,7 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.app.restore.restore_preflight import observe_hosts
 from mlops_infra.app.restore.run_restore import RestoreCluster, Restored
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.errors import ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.operations.restore import etcd_on_loopback_script
 
@@ -56,7 +56,14 @@ class MoveMaster(PlatformChange[Move, Moved]):
             )
         master = cluster.hosts.masters[0]
         new = master.node_address
-        state = observe_hosts(platform.context, platform.transport)[0][master.name]
+        try:
+            state = observe_hosts(platform.context, platform.transport)[0][master.name]
+        except UnreachableError as error:
+            raise UnreachableError(
+                f"{master.name} cannot be reached at {master.address}",
+                details=error.details,
+                remedy="Write its new address into cluster.yaml, and run: mlops-infra hosts trust",
+            ) from error
         if state.stopped_manifest:
             raise InfraError(
                 "a move or a restore was interrupted",

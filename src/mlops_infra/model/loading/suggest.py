@@ -122,6 +122,8 @@ def section_at(keys: Keys) -> type[Section] | None:
 
 def allowed_values(keys: Keys) -> list[str]:
     """The allowed values of a setting; empty if there is no fixed list."""
+    if isinstance(keys[-1], int):
+        return allowed_values(keys[:-1])
     parent = section_at(keys[:-1])
     if parent is None or keys[-1] not in parent.file_keys():
         return []
