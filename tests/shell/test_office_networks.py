@@ -63,7 +63,9 @@ def test_a_node_in_service_is_not_warned_of_its_lease_in_every_run(sandbox):
         ("ip addr add 10.244.0.7/8 dev wg0", "refuse", "10.244.0.7/32 on wg0 overlaps `network.pod_cidr`"),
         ("ip addr add 10.8.0.2 peer 10.96.0.1 dev wg0", "refuse", "10.96.0.1/32 on wg0"),
         ("ip route add 10.96.0.0/20 via 10.0.0.1", "refuse", "10.96.0.0/20 on eno1 overlaps `network.service_cidr`"),
-        ("ip route add 10.244.5.0/24 via 10.0.0.1", "refuse", "10.244.5.0/24 on eno1"),
+        ("ip route add 10.244.4.0/23 via 10.0.0.1", "refuse", "10.244.4.0/23 on eno1"),
+        # A reset may have left this route to the pods of a node that cluster.yaml no longer names.
+        ("ip route add 10.244.5.0/24 via 10.0.0.1", "warn", "10.244.5.0/24 on eno1"),
         ("ip route add 10.244.0.0/16 dev wg0 table 52", "refuse", "10.244.0.0/16 on wg0"),
         ("ip route add 10.96.0.0/20 nexthop via 10.0.0.1 nexthop via 10.0.0.2", "refuse", "10.96.0.0/20 on eno1"),
         ("ip route add 10.96.0.0/12 dev wg0", "warn", "10.96.0.0/12 on wg0"),
