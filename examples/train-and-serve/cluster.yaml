@@ -1,4 +1,4 @@
-# What `mlops-infra init --ml ml.example.test` writes for one server, without its comments and without the parts that the
+# What `mlops-infra init --ml ml.example.test` writes for one GPU server, without its comments and without the parts that the
 # tutorial does not use. `make demo-ml` builds it in the lab.
 name: ml
 # Kubernetes is older than in a new file: a machine without internet gets this release ready-made.
@@ -17,14 +17,14 @@ versions:
 ssh: {user: ubuntu}
 hosts:
   masters:
-    - {name: master-1, address: 10.119.42.11, taints: []}
+    - {name: master-1, address: 10.119.42.11, taints: [], gpu: nvidia}
 compact: true
 lb: {on_master: true}
 ingress: {domain: ml.example.test}
-ml: {tracking: true, volume: 10Gi}
+ml: {tracking: true, queue: true, volume: 10Gi}
 workbench: {enabled: true}
 metallb: {enabled: false}
-# A new file enables these three, and also the registry and the queue.
+# A new file enables these three, and also the registry.
 logging: {store: none}
 monitoring: {enabled: false}
 metrics: {enabled: false}
