@@ -19,11 +19,11 @@ pytestmark = [
 ]
 
 SERVER = """
-    import http.server, six
+    import http.server, os, six
     print("the first line", *range(100), sep="\\n")
     text = open("weights").read()
     if text == "broken":
-        raise ValueError("these weights are broken")
+        raise ValueError(f"these weights are broken, says {os.environ['TOKEN']}")
     open("index.html", "w").write(text + open("/data/words").read())
     http.server.test(http.server.SimpleHTTPRequestHandler, port=8000, bind="127.0.0.1")
 """
@@ -70,6 +70,7 @@ def test_only_changed_content_is_released_and_a_rollback_lasts(shop):
 def test_a_failed_start_shows_its_cause_and_its_whole_log(shop):
     said = release(shop, "broken", rc=1)
     assert "the first line" in said and "Its log says: ValueError: these weights are broken" in said, said
+    assert "broken, says ***" in said and "s3cr3t" not in said, said
 
 
 def test_a_replica_starts_without_mlflow(lab, shop):

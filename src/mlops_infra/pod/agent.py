@@ -166,7 +166,8 @@ class Agent:
             keeping.restore(self.waiting, self.tracking)
             # Not the run's id: another training may write the same model.
             files += digest_of_files(CODE, keeping.restored_files)
-        release = Release(rollout, self.job, self.tracking, self.waiting, self.log)
+        secrets = secret_values(self.recipe, os.environ).values()
+        release = Release(rollout, self.job, self.tracking, self.waiting, self.log, secrets)
         urls = [url for url in self.recipe.data.values() if not weights or url != weights.url]
         data = self.waiting.when_possible(lambda: {url: digest_of_data(url, os.environ) for url in urls})
         if copies:

@@ -9,14 +9,17 @@ _SMALLEST_BUFFER = 512
 """A shorter piece ends where the program has ended it. It is shown whole, so that a prompt or a key never waits."""
 
 
+def without(secrets: Collection[bytes], text: bytes) -> bytes:
+    for secret in sorted(secrets, key=len, reverse=True):
+        text = text.replace(secret, MASK)
+    return text
+
+
 def masked(pieces: Iterable[bytes], secrets: Collection[bytes]) -> Iterator[bytes]:
     """Yields the output without the secrets, also where a full buffer has cut one in two."""
-    longest_first = sorted(secrets, key=len, reverse=True)
     held = b""
     for piece in pieces:
-        text = held + piece
-        for secret in longest_first:
-            text = text.replace(secret, MASK)
+        text = without(secrets, held + piece)
         end = len(text)
         if held or len(piece) >= _SMALLEST_BUFFER:
             end = min((_start_of_cut(secret, text) for secret in secrets), default=end)

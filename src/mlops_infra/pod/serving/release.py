@@ -6,7 +6,7 @@ import json
 import os
 import posixpath
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -60,13 +60,15 @@ _WAIT_FOR_IT = "Wait until `mlops ps` shows that it has ended, and run `mlops se
 class Release:
     """The roll-out of one version. Every step can be repeated, because this pod may be replaced at any time."""
 
-    def __init__(self, rollout: Rollout, job: Job, tracking: Tracking, waiting: Waiting, log: Log) -> None:
+    def __init__(
+        self, rollout: Rollout, job: Job, tracking: Tracking, waiting: Waiting, log: Log, secrets: Collection[bytes]
+    ) -> None:
         self.rollout, self.job, self.tracking, self.waiting, self.log = rollout, job, tracking, waiting, log
         self.serving, self.canary = rollout.serving, rollout.canary
         deployment = rollout.serving["deployments"]
         self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
         self.path, self.replicas = f"deployments/{self.name}", Replicas(job.api, self.name, job.id)
-        self.watch = Watch(rollout, job, tracking, log)
+        self.watch = Watch(rollout, job, tracking, log, secrets)
         self.replay = Replay(rollout, job, tracking, waiting, log.say)
         self._unstored: Path | None = None
         """The archive of the packages, while only this node has them."""

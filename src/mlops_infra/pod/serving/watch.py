@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.masking import without
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.endpoints import (
@@ -33,13 +36,14 @@ _IF_EXPECTED = f"If that is expected, add {ALLOW_SLOWER}."
 
 
 class Watch:
-    """Its methods raise RunError if the version is rejected."""
+    """Its methods raise RunError if the version is rejected. They hide `secrets` in what they take from its logs."""
 
-    def __init__(self, rollout: Rollout, job: Job, tracking: Tracking, log: Log) -> None:
+    def __init__(self, rollout: Rollout, job: Job, tracking: Tracking, log: Log, secrets: Collection[bytes]) -> None:
         self.rollout = rollout
         self.job = job
         self.tracking = tracking
         self.log = log
+        self._secrets = secrets
         self.template = rollout.serving["deployments"]["spec"]["template"]
 
     def wait_until_fetched(self, fetchers: Replicas, count: int) -> None:
@@ -173,9 +177,9 @@ class Watch:
 
     def _explain(self, replicas: Replicas, why: str) -> str:
         """Returns the reason with the error in a replica's log, and adds that log to its own."""
-        why = why.strip(" .")
-        ended = replicas.log_of_ended()
-        self.log.add((ended or replicas.last_lines()) + replicas.failed_requests())
+        why = without(self._secrets, why.encode()).decode().strip(" .")
+        ended = without(self._secrets, replicas.log_of_ended())
+        self.log.add(without(self._secrets, (ended or replicas.last_lines()) + replicas.failed_requests()))
         if (error := last_error_in(ended).rstrip(".")) not in why:
             why += f". Its log says: {error}"
         environment = self.template["metadata"]["annotations"].get(STORED_ENVIRONMENT)
