@@ -31,6 +31,8 @@ _MINUTES_FOR_VLLM = 45
 _SECONDS_FOR_ROOM = 45
 """The queue's figures still count the test's previous run for a moment."""
 _SECONDS_FOR_A_NODE = 120
+_CPUS = 0.1
+"""What a check reserves. It can use more, and one server with two cores has little left to reserve."""
 _PASSED = "passed: "
 # PyTorch imports a module named `cuda`, so this file must not have that name.
 _FILE = "gpu_check.py"
@@ -147,8 +149,8 @@ def _shortage(node: Node, used: Used, gpus: int, gibibytes: int) -> str:
     if free_gpus < gpus:
         return f"{node.name} is busy: {int(free_gpus)} of its GPUs are free, and this needs {gpus}"
     # The pod's other container needs a little of both too.
-    if free("cpu") < Decimal("0.6") or free("memory") < gibibytes * 2**30 + 2**27:
-        return f"{node.name} does not have half a CPU and {gibibytes} GiB of memory free"
+    if free("cpu") < 2 * _CPUS or free("memory") < gibibytes * 2**30 + 2**27:
+        return f"{node.name} does not have {2 * _CPUS} CPUs and {gibibytes} GiB of memory free"
     return ""
 
 
@@ -204,7 +206,8 @@ class GpuTest:
         node = self._node_for_vllm()
         self._test.remove_endpoint()
         endpoint = EndpointOptions(name=NAME, start_timeout=f"{_MINUTES_FOR_VLLM}m")
-        version = self._client.prepare_version(MODEL, endpoint, Options(gpus=_gpus_option(node, 1)), resume="")
+        options = Options(gpus=_gpus_option(node, 1), cpus=_CPUS)
+        version = self._client.prepare_version(MODEL, endpoint, options, resume="")
         version.submission.gpus = replace(version.submission.gpus, affinity=affinity_for_node(node.name))
         # The release's own report of a version that does not start says more than a timeout here.
         self._test.finish(version.release(), minutes=_MINUTES_FOR_VLLM + _MINUTES)
@@ -311,7 +314,7 @@ class GpuTest:
         self._require_room(node, gpus, gibibytes)
         # The time limit frees the GPUs even if this test is killed.
         options = replace(options, gpus=_gpus_option(node, gpus), memory=f"{gibibytes}G", time=f"{minutes}m")
-        options = replace(options, experiment=NAME)
+        options = replace(options, cpus=_CPUS, experiment=NAME)
         if self._client.session.settings.has_queue:
             options = replace(options, priority="low")
         submission = self._client.prepare_run(command, options, again="", resume="")
