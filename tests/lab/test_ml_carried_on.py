@@ -1,15 +1,17 @@
-"""An earlier release builds a platform with a training, a schedule and an endpoint. Today's code carries them on.
+"""An earlier release builds a platform with a training, a schedule, an endpoint and a backup.
 
-Each test uses the platform as the last one left it.
+Today's code carries them on, and restores that backup. Each test uses the platform as the last one left it.
 """
 
+import json
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 from earlier_release import earlier_release
-from ml_site import HOSTS, ml_platform, up
+from failure_site import configure, vault
+from ml_site import HOSTS, LB, ml_platform, up
 from platform_lab import PlatformLab, wait_for
 from run_programs import cue, pod_of, started
 from workbench_site import ONE_REPLICA, Member
@@ -27,7 +29,8 @@ pytestmark = [
     ),
 ]
 
-RELEASES = {"0.5.0": "2ac697d4", "0.4.0": "3498d24c"}
+LATEST = "0.5.0"
+RELEASES = {LATEST: "2ac697d4", "0.4.0": "3498d24c"}
 SETTINGS = {
     "hosts": {"masters": [{**HOSTS["masters"][0], "taints": []}], "workers": None},
     "ml": {"registry": False},
@@ -50,6 +53,8 @@ class Work:
     training: str
     pod: str
     key: str
+    saved_run: str
+    bundle: str
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -62,6 +67,12 @@ def earlier(version, tmp_path_factory, can_have_a_lab):
     directory = tmp_path_factory.mktemp("carried")
     release = partial(earlier_release, RELEASES[version], directory=directory / "source")
     with ml_platform(directory, release, mirrored=(), **SETTINGS) as lab:
+        if version == LATEST:
+            configure(lab.config, backup={"copies": [vault(lab.on, address=LB)], "volumes": {"enabled": True}})
+            # Today's mirror gets the programs of these backups.
+            PlatformLab(lab.config, lab.instance)("lab", "up", "--yes", timeout=900)
+            lab.forget_later_keys()
+            up(lab)
         yield lab
 
 
@@ -76,7 +87,12 @@ def work(version, earlier):
     key = old("key", "shop").stdout.strip()
     assert next_scheduled_run(old, after=datetime.fromtimestamp(0, UTC))["state"] == "finished"
     old.write("version", "never sent")
-    return Work(old, training, pod_of(earlier, training), key)
+    saved_run = old.json("run", *SHELL, "echo saved >outputs/result")["id"]
+    bundle = ""
+    if version == LATEST:
+        earlier.json("backup", "volumes", timeout=900)
+        bundle = earlier.json("backup", "etcd")["bundle"]
+    return Work(old, training, pod_of(earlier, training), key, saved_run, bundle)
 
 
 @pytest.fixture(scope="module")
@@ -123,7 +139,7 @@ def test_the_training_finishes_in_its_pod_and_its_results_can_be_pulled_and_resu
 
 
 def test_the_earlier_mlops_still_runs_and_pulls_what_todays_has_saved(version, ada, work):
-    if version != "0.5.0":
+    if version != LATEST:
         pytest.skip("only the `mlops` of the latest release has to keep working")
     new = ada.json("run", *SHELL, "echo new >outputs/model; echo home >~/score")["id"]
     assert "new\n" in work.member("run", "--resume", new, *SHELL, "cat outputs/model", timeout=180).stdout
@@ -149,3 +165,18 @@ def test_both_are_renewed_and_removed(ada, work):
 def test_the_earlier_release_does_not_bring_its_programs_back(earlier, ada):
     refused = earlier.run("--lab", "up", "--yes", "--no-smoke")
     assert refused.returncode and "upgrade mlops-infra" in refused.stdout + refused.stderr
+
+
+def test_the_earlier_backup_brings_all_back_to_a_bare_server(ada, work):
+    if not work.bundle:
+        pytest.skip("only the latest release has made a backup")
+    lab = ada.lab
+    lab("lab", "reset", "master-1", "--yes", timeout=600)
+    done = json.loads(lab.run("--lab", "--json", "backup", "restore", work.bundle, "--yes", timeout=2400).stdout)
+    assert done["exit_code"] in (0, 2) and done["smoke"]["ok"], done
+    assert "mlops-ml" not in str(done["empty_volumes"])
+    assert lab.json("plan")["empty"]
+    ada("pull", work.saved_run, "--to", "restored")
+    assert (ada.folder / "restored/result").read_text() == "saved\n"
+    wait_for(lambda: ada.call("shop", "/version", key=work.key) == (200, "the first version"), 420, 5)
+    assert "it is the first version" in ada("schedule", "nightly", "--now", timeout=300).stdout
