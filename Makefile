@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo demo-ml test-ml test-init env test test-random test-lab test-vm test-full test-changed changed lint help setup packages dist docs site releases upstream root fit
+.PHONY: demo demo-ml demo-ui test-ml test-init env test test-random test-lab test-vm test-full test-changed changed lint help setup packages dist docs site releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -48,14 +48,21 @@ HOSTS ?= 1
 DEMO_ML_1 := examples/train-and-serve/cluster.yaml
 DEMO_ML_5 := examples/five-hosts/cluster.yaml
 demo-ml: DEMO = demo-ml HOSTS=$(HOSTS)
-demo-ml: export MLOPS_INFRA_CONFIG = $(CURDIR)/$(DEMO_ML_$(HOSTS))
+demo-ml demo-ui: export MLOPS_INFRA_CONFIG = $(CURDIR)/$(DEMO_ML_$(HOSTS))
 demo-ml: fit $(VENV)/.done  ## One server with the ML services (HOSTS=5: five); train and serve a model on it (STEPS=no: do not). Needs root.
 	mlops-infra lab up --install --yes --minimal-mirror
 	mlops-infra --lab up --yes
 	mlops-infra --lab ml status
-	[ "$(STEPS)" = no ] || examples/train-and-serve/demo.sh
+ifneq ($(STEPS),no)
+	examples/train-and-serve/demo.sh
+	[ $(HOSTS) != 1 ] || examples/train-and-serve/activity.sh
+	@printf '\n%s\n' 'To see it in your browser:  make demo-ui$(if $(filter 5,$(HOSTS)), HOSTS=5)'
+endif
 	@printf '\n%s\n' 'To continue:  eval "$$(make env)"; export MLOPS_INFRA_CONFIG=$(MLOPS_INFRA_CONFIG); cd examples/train-and-serve' \
-		'The steps:  docs/tutorials/train-and-serve.md'
+		'The steps:  docs/tutorials/train-and-serve.md' 'To remove the lab:  eval "$$(make env)"; mlops-infra -c $(DEMO_ML_$(HOSTS)) lab down'
+
+demo-ui: $(VENV)/.done  ## After demo-ml: bring `mlops ui`, MLflow and the endpoint to 127.0.0.1, until Ctrl-C. Needs root.
+	@cd examples/train-and-serve && . ./lab.sh && exec python browse.py
 
 env:  ## Install the program, and print the line that puts it on PATH: eval "$(make env)"
 	@$(MAKE) --no-print-directory --silent $(VENV)/.done >&2

@@ -33,11 +33,12 @@ def test_the_demo_differs_only_in_what_takes_long_to_compile(new_file):
 def test_the_demo_of_one_server_only_leaves_parts_out(tmp_path):
     demo = load_cluster(ONE_SERVER).cluster
     masters = [NewHost(one.name, one.address) for one in demo.hosts.masters]
-    answers = Answers(demo.name, demo.ssh.user, masters, ml=demo.ingress.domain, store_size=demo.ml.volume)
+    gpus = [one.name for one in masters]
+    answers = Answers(demo.name, demo.ssh.user, masters, ml=demo.ingress.domain, gpus=gpus, store_size=demo.ml.volume)
     write_cluster_file(tmp_path / "cluster.yaml", answers)
     new = load_cluster(tmp_path / "cluster.yaml").cluster
     left_out = {"versions": True, "monitoring": True, "metrics": True, "logging": True}
-    left_out["ml"] = {"registry", "queue", "fair_between_people", "idle_gpus"}
+    left_out["ml"] = {"registry"}
     assert demo.model_dump(exclude=left_out) == new.model_dump(exclude=left_out)
     assert versions_of(demo).items() - versions_of(new).items() == {("kubernetes", "1.34.3")}
 

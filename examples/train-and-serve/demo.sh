@@ -4,7 +4,6 @@ set -euo pipefail
 cd "$(dirname "$0")"
 # shellcheck disable=SC1091
 . ./lab.sh
-step() { printf '\n$ %s\n' "$*"; "$@"; }
 step mlops-infra mirror add --project .
 step mlops run -- python train.py
 step mlops serve models:/wine@champion

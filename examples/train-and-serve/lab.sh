@@ -5,6 +5,7 @@ export MLOPS_INFRA_CONFIG MLOPS_HOME=${MLOPS_INFRA_CONFIG%/*}/.mlops-infra/lab/a
 in_lab() { mlops-infra lab run --name "${ENDPOINT:-wine}" -- "$@"; }
 mlops() { in_lab mlops "$@"; }
 curl() { in_lab curl "$@"; }
+step() { printf '\n$ %s\n' "$*"; "$@"; }
 rm -f "$MLOPS_HOME".kubeconfig*
 mlops-infra --lab access kubeconfig --role operator --for ada --out "$MLOPS_HOME.kubeconfig" >/dev/null
 mlops login "$MLOPS_HOME.kubeconfig"

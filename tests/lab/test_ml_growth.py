@@ -4,9 +4,11 @@ Each test uses the platform as the last one left it.
 """
 
 import json
+import re
 import shutil
 import subprocess
 
+import httpx
 import pytest
 from failure_site import configure
 from ml_site import DOMAIN, EXAMPLES, LB, ml_platform, program_on_path, up, wait_until_healthy
@@ -68,6 +70,49 @@ def test_one_server_answers_on_its_own_ports(lab, ada):
         "ingress-http": "UP",
         "ingress-https": "UP",
     }
+
+
+@pytest.fixture
+def printed_for_the_browser(lab, ada):
+    """What `make demo-ui` prints after the demo's last step. It runs until the test's end."""
+    environment = program_on_path(lab)
+    sweep = subprocess.check_output([ada.folder / "activity.sh"], env=environment, text=True).splitlines()[2]
+    command = ["bash", "-c", ". ./lab.sh && exec python browse.py"]
+    with subprocess.Popen(command, cwd=ada.folder, env=environment, stdout=subprocess.PIPE, text=True) as relays:
+        try:
+            printed = ""
+            for line in relays.stdout:
+                printed += line
+                if "curl" in line:
+                    break
+            yield printed
+        finally:
+            relays.terminate()
+            ada("stop", sweep, "--yes")
+
+
+def test_the_page_mlflow_and_the_endpoint_open_on_this_machine_alone(printed_for_the_browser):
+    printed = printed_for_the_browser
+    page, mlflow, endpoint = re.findall(r"http://127.0.0.1:\d+", printed)[:3]
+    listening = subprocess.check_output(["ss", "-Hltn"], text=True)
+    for url in (page, mlflow, endpoint):
+        assert re.findall(rf"(\S+):{url.rpartition(':')[2]} ", listening) == ["127.0.0.1"]
+    assert "predictions" in subprocess.check_output(["bash", "-c", printed.splitlines()[-1]], text=True)
+
+    token = {"Authorization": "Bearer " + re.search(r"#token=(\S+)", printed)[1]}
+    login = re.search(r"user (\S+), password (\S+)", printed).groups()
+    with httpx.Client(trust_env=False, timeout=60) as browser:
+        assert mlflow in browser.get(f"{page}/api/grant", headers=token).text
+        wait_for(lambda: "no node has any free" in browser.get(f"{page}/api/queue", headers=token).text, 180, 3)
+
+        def search(**options):
+            return browser.post(f"{mlflow}/ajax-api/2.0/mlflow/experiments/search", json={"max_results": 9}, **options)
+
+        assert "digits" in search(auth=login, headers={"Origin": mlflow}).text
+        assert search().status_code == 401
+        assert search(auth=login, headers={"Origin": "http://other.test"}).status_code == 403
+        assert search(auth=login, headers={"Host": "other.test"}).status_code == 400
+        assert browser.post(f"{endpoint}/invocations").status_code == 401
 
 
 def test_doctor_finds_and_repairs_a_stopped_haproxy(lab):

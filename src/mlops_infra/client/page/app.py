@@ -29,8 +29,8 @@ _MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascrip
 _Endpoint = Callable[[Request], Response]
 
 
-def create_app(session: Session, token: str) -> ASGIApp:
-    parts = Parts(session)
+def create_app(session: Session, token: str, mlflow_url: str = "") -> ASGIApp:
+    parts = Parts(session, mlflow_url)
     downloads = Downloads(session)
     answers = _Answers(session, parts)
     readings: dict[str, Callable[[Request], Reading]] = {

@@ -42,8 +42,9 @@ _MOST_KNOWN = 10_000
 class Parts:
     """The parts for one grant."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, mlflow_url: str = "") -> None:
         self._session = session
+        self._mlflow_url = mlflow_url
         self._reads = Reads()
         self._logs = Logs(session, self._reads)
         self._known: dict[str, Run] = {}
@@ -65,7 +66,7 @@ class Parts:
                 "namespace": self._session.namespace,
                 "team": login.team,
                 "expires": login.expires,
-                "mlflow_url": login.mlflow_url,
+                "mlflow_url": self._mlflow_url or login.mlflow_url,
                 "has_queue": self._session.settings.has_queue,
                 "can_stop": self._may("delete", group="batch", resource="jobs"),
             }

@@ -38,12 +38,17 @@ def server_for(app: ASGIApp) -> uvicorn.Server:
     return uvicorn.Server(uvicorn.Config(app, timeout_graceful_shutdown=1, **quiet, **plain))
 
 
-def serve(session: Session, listener: socket.socket, announce: Callable[[str], None], *, browser: bool) -> None:
-    """Serves the page until Ctrl-C or SIGTERM raises KeyboardInterrupt. `announce` gets its address, with the token."""
+def serve(
+    session: Session, listener: socket.socket, announce: Callable[[str], None], *, browser: bool, mlflow_url: str = ""
+) -> None:
+    """Serves the page until Ctrl-C or SIGTERM raises KeyboardInterrupt. `announce` gets its address, with the token.
+
+    Its links lead to `mlflow_url`, if the browser reaches MLflow at another address than this program.
+    """
     token = secrets.token_urlsafe(32)
     # A browser sends the part after `#` to no server.
     url = f"http://127.0.0.1:{listener.getsockname()[1]}/#token={token}"
-    server = server_for(create_app(session, token))
+    server = server_for(create_app(session, token, mlflow_url))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with ExitStack() as stack:
         announce(url)
