@@ -24,6 +24,7 @@ __all__ = [
     "PublicKey",
     "armour",
     "check_key",
+    "critical_types",
     "fingerprint_of",
     "packets_of",
     "public_keys",
@@ -38,6 +39,8 @@ _OVER_USER_ID, _OVER_KEY = (0x10, 0x11, 0x12, 0x13), 0x1F
 """Types of signatures by which a key states its own properties."""
 CREATED, _KEY_LIFETIME, _ISSUER = 2, 9, 16
 """Types of signature subpackets (RFC 9580, section 5.2.3.7)."""
+_CRITICAL = 0x80
+"""The bit in a subpacket's type by which the signer demands that it is understood."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,12 +156,22 @@ def _lifetime(signature: bytes, key_id: bytes) -> tuple[int, int] | None:
 
 def subpackets(data: bytes) -> Iterator[tuple[int, bytes]]:
     """The type and content of each subpacket of a signature. Raises IndexError."""
+    for kind, content in _raw_subpackets(data):
+        yield kind & ~_CRITICAL, content
+
+
+def critical_types(data: bytes) -> set[int]:
+    """The types of the subpackets that are marked as critical. Raises IndexError."""
+    return {kind & ~_CRITICAL for kind, _ in _raw_subpackets(data) if kind & _CRITICAL}
+
+
+def _raw_subpackets(data: bytes) -> Iterator[tuple[int, bytes]]:
     at = 0
     while at < len(data):
         length, at = _length(data, at, last_of_two=254)
         if not 1 <= length <= len(data) - at:
             raise IndexError("a subpacket that is cut off")
-        yield data[at] & 0x7F, data[at + 1 : at + length]
+        yield data[at], data[at + 1 : at + length]
         at += length
 
 

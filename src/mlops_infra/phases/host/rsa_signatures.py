@@ -1,13 +1,17 @@
 """Verifies and makes clear-signed OpenPGP documents with RSA keys, so that a workstation needs no GnuPG.
 
 It covers what pkgs.k8s.io uses: a primary key that signs by itself. The sections in comments are those of RFC 9580.
+
+The key is pinned by its fingerprint, which does not cover its expiry. The self-signature that states the expiry is not
+verified: a forged one admits only what the pinned key has signed, and a thief of the key could make a real one.
 """
 
 from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes
@@ -25,6 +29,11 @@ _DIGESTS: dict[int, hashes.HashAlgorithm] = {_SHA256: hashes.SHA256(), 9: hashes
 _OVER_TEXT = 0x01
 _OVER_USER_ID = 0x13
 _REVOCATION = 0x20
+_LIFETIME = 3
+_ISSUER_ID = 16
+_ISSUER_FINGERPRINT = 33
+_UNDERSTOOD = {openpgp.CREATED, _LIFETIME, _ISSUER_ID, _ISSUER_FINGERPRINT}
+"""The types of subpackets that may be critical (section 5.2.3.7)."""
 _MAY_CERTIFY_AND_SIGN = b"\x02\x1b\x03"
 """The subpacket with the flags of a key (section 5.2.3.29)."""
 _USER_ID = b"mlops-infra local index <root@localhost>"
@@ -33,10 +42,20 @@ _CLEARSIGNED = re.compile(
 )
 
 
+@dataclass(frozen=True, slots=True)
+class _Signature:
+    """What a verified signature states. `unknown`: the types of its critical subpackets that are not understood."""
+
+    made_at: datetime
+    expires: datetime | None
+    unknown: set[int]
+
+
 def verify_clearsigned(document: bytes, key: bytes, fingerprint: str, repository: str) -> tuple[str, datetime]:
     """Returns the signed text of an InRelease, and the time of its signature.
 
-    Raises InfraError unless the pinned key has signed it before its expiry, and is not revoked.
+    Raises InfraError unless the pinned key has signed it before its expiry and is not revoked, and the signature
+    itself is still valid.
     """
     key = openpgp.check_key(key, fingerprint, repository)
     packets = list(openpgp.packets_of(key, "PUBLIC KEY BLOCK"))
@@ -48,7 +67,7 @@ def verify_clearsigned(document: bytes, key: bytes, fingerprint: str, repository
         )
     primary = next(packet.body for packet in packets if packet.tag == openpgp.PUBLIC_KEY)
     try:
-        text, signed_at = _signed_text(document, _rsa_key(primary))
+        text, signature = _signed_text(document, _rsa_key(primary))
     except (ValueError, IndexError) as error:
         raise InfraError(
             f"{repository} is not signed by the pinned key",
@@ -56,6 +75,8 @@ def verify_clearsigned(document: bytes, key: bytes, fingerprint: str, repository
             cause="the project has a new key, or a proxy has changed its InRelease",
             remedy="compare the fingerprint with the documentation of the project before you continue",
         ) from error
+    _check_conditions(signature, repository)
+    signed_at = signature.made_at
     for described in openpgp.public_keys(key):
         if described.is_expired(signed_at):
             raise InfraError(
@@ -87,8 +108,24 @@ def sign_with_new_key(text: str, at: datetime) -> tuple[bytes, bytes]:
     return document, openpgp.armour(certificate, "PUBLIC KEY BLOCK")
 
 
-def _signed_text(document: bytes, key: rsa.RSAPublicKey) -> tuple[str, datetime]:
-    """Returns only the lines that the signature covers, and its time. Raises ValueError or IndexError."""
+def _check_conditions(signature: _Signature, repository: str) -> None:
+    """Raises InfraError if the signer has limited the signature. apt cannot: it gets the index with a new one."""
+    if signature.expires is not None and signature.expires <= datetime.now(UTC):
+        raise InfraError(
+            f"the signature of {repository} has expired",
+            details=f"expired {signature.expires:%Y-%m-%d %H:%M} UTC",
+            remedy="run the command again when the project has published its renewed key",
+        )
+    if signature.unknown:
+        raise InfraError(
+            f"the signature of {repository} has a condition that mlops-infra cannot check",
+            details=f"critical subpacket of type {min(signature.unknown)}",
+            remedy="run the command again when the project has published its renewed key",
+        )
+
+
+def _signed_text(document: bytes, key: rsa.RSAPublicKey) -> tuple[str, _Signature]:
+    """Returns only the lines that the signature covers, and the signature. Raises ValueError or IndexError."""
     parts = _CLEARSIGNED.match(document.replace(b"\r\n", b"\n"))
     if parts is None:
         raise ValueError("no signed message")
@@ -96,21 +133,23 @@ def _signed_text(document: bytes, key: rsa.RSAPublicKey) -> tuple[str, datetime]
     for packet in openpgp.packets_of(parts[2], "SIGNATURE"):
         if packet.tag == openpgp.SIGNATURE and _type_of(packet.body) == _OVER_TEXT:
             with suppress(InvalidSignature):
-                signed_at = _verify(packet.body, b"\r\n".join(lines), key)
-                return b"\n".join(lines).decode() + "\n", signed_at
+                signature = _verify(packet.body, b"\r\n".join(lines), key)
+                return b"\n".join(lines).decode() + "\n", signature
     raise ValueError("no valid signature with RSA and SHA-256 or better")
 
 
-def _verify(signature: bytes, text: bytes, key: rsa.RSAPublicKey) -> datetime:
-    """Returns the time of a signature of version 3 or 4 (sections 5.2.2 and 5.2.3). Raises InvalidSignature."""
+def _verify(signature: bytes, text: bytes, key: rsa.RSAPublicKey) -> _Signature:
+    """Verifies a signature of version 3 or 4 (sections 5.2.2 and 5.2.3). Raises InvalidSignature."""
     if signature[0] == 3:
+        signed_subpackets = b""
         created = signature[3:7]
         algorithm, digest = signature[15:17]
         trailer = signature[2:7]
         value_at = 19
     elif signature[0] == 4:
         end = 6 + int.from_bytes(signature[4:6])
-        created = dict(openpgp.subpackets(signature[6:end])).get(openpgp.CREATED, b"")
+        signed_subpackets = signature[6:end]
+        created = dict(openpgp.subpackets(signed_subpackets)).get(openpgp.CREATED, b"")
         algorithm, digest = signature[2:4]
         trailer = _trailer(signature[:end])
         value_at = end + 2 + int.from_bytes(signature[end : end + 2]) + 2
@@ -120,7 +159,11 @@ def _verify(signature: bytes, text: bytes, key: rsa.RSAPublicKey) -> datetime:
     if algorithm != _RSA or digest not in _DIGESTS or len(created) != 4 or value.bit_length() > key.key_size:
         raise InvalidSignature
     key.verify(value.to_bytes((key.key_size + 7) // 8), text + trailer, padding.PKCS1v15(), _DIGESTS[digest])
-    return datetime.fromtimestamp(int.from_bytes(created), UTC)
+    made_at = datetime.fromtimestamp(int.from_bytes(created), UTC)
+    # Without this subpacket, or with 0, the signature never expires (section 5.2.3.18).
+    lifetime = int.from_bytes(dict(openpgp.subpackets(signed_subpackets)).get(_LIFETIME, b""))
+    expires = made_at + timedelta(seconds=lifetime) if lifetime else None
+    return _Signature(made_at, expires, openpgp.critical_types(signed_subpackets) - _UNDERSTOOD)
 
 
 def _signature(private: rsa.RSAPrivateKey, kind: int, data: bytes, subpackets: bytes) -> bytes:
