@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 from enum import StrEnum
 
@@ -12,7 +13,7 @@ from mlops_infra.cli.maintenance import app as maintenance
 from mlops_infra.cli.options import options_of
 from mlops_infra.cli.parts import PARTS
 from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS
-from mlops_infra.errors import ExitCode
+from mlops_infra.errors import ExitCode, UsageError
 
 
 class Reboot(StrEnum):
@@ -149,13 +150,8 @@ def patch(
     hosts: list[str] = typer.Argument(None, metavar="HOST", help="Default: all that are not in maintenance."),
     reboot: Reboot = typer.Option(Reboot.AUTO, "--reboot", help="`auto`: where the updates ask for it."),
     *,
-    driver_branch: int | None = typer.Option(
-        None,
-        "--driver-branch",
-        metavar="NUMBER",
-        min=100,
-        max=999,
-        help="Move NVIDIA's driver to this later branch, such as 595.",
+    driver_branch: str | None = typer.Option(
+        None, "--driver-branch", metavar="NUMBER", help="Move NVIDIA's driver to this later branch, such as 595."
     ),
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
@@ -170,7 +166,7 @@ def patch(
     """
     from dataclasses import replace
 
-    from mlops_infra.app.nodes.patch import Patch
+    from mlops_infra.app.nodes.patch import Patch, check_gpu_hosts
     from mlops_infra.app.outage.leaving import Allowed
     from mlops_infra.ui.patch import patch_views, patched_shape
 
@@ -180,7 +176,23 @@ def patch(
         (*(hosts or ()), *options.limit),
         reboot is Reboot.AUTO,
         Allowed(pods=allow_pod_loss, jobs=evict_jobs),
-        driver_branch=driver_branch,
+        driver_branch=_parse_branch(driver_branch),
     )
+    if wanted.driver_branch is not None:
+        # Opening the platform may connect to the masters already.
+        _, context = flow.unconnected(options)
+        check_gpu_hosts(context.cluster, wanted.names)
     # Masters that are not meant still drain nodes and tell about etcd.
     return flow.apply(replace(flow.request_of(options), limit=()), terminal, wanted, patched_shape).exit_code
+
+
+def _parse_branch(given: str | None) -> int | None:
+    """The value of --driver-branch. Raises UsageError."""
+    if given is None:
+        return None
+    if not re.fullmatch("[1-9][0-9]{2}", given):
+        raise UsageError(
+            f"--driver-branch: {given!r} is not a branch of NVIDIA's driver",
+            remedy="Give only the first number of the driver's version, such as 595 for 595.71.05.",
+        )
+    return int(given)

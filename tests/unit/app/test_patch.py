@@ -17,6 +17,7 @@ from mlops_infra.ui.patch import _patched_text
 SIX = CONFIG.replace(
     "versions:", "".join(f"    - {{name: w{n}, address: 192.0.2.2{n}}}\n" for n in range(3, 7)) + "versions:"
 )
+WITH_GPU = CONFIG.replace("192.0.2.21}", "192.0.2.21, gpu: nvidia}")
 
 
 def updates(world, **reboots):
@@ -179,17 +180,26 @@ def test_the_driver_of_an_undeclared_host_is_updated_between_drain_and_reboot(si
     assert [line for line in site.log if line in steps] == steps
 
 
-def test_a_branch_that_drops_a_card_is_refused_before_anything_is_installed(site):
+def test_a_branch_that_drops_a_card_is_refused_before_anything_is_installed(make_world):
+    site = make_world(WITH_GPU)
     with_driver(site, f"{DRIVER_UPDATE}\nbranch 580\ncard Tesla P40, 6.1")
     with pytest.raises(InfraError, match="595 of NVIDIA's driver does not support the Tesla P40"):
         site.run(Patch(("w1",), driver_branch=595))
     assert not site.log
 
 
-def test_the_branch_that_was_asked_for_is_installed(site):
-    step = "driver-step Inst nvidia-driver [580.1-1] (595.1-1 NVIDIA [amd64])"
-    with_driver(site, f"package install installed nvidia-driver 580.1-1\n{step}\nbranch 580\ncard NVIDIA L4, 8.9")
-    assert site.run(Patch(("w1",), driver_branch=595)).exit_code is ExitCode.DONE
+def test_a_host_without_gpu_is_not_asked_for_another_branch(make_world):
+    site = make_world(CONFIG.replace("192.0.2.22}", "192.0.2.22, gpu: nvidia}"))
+    with_driver(site, f"{DRIVER_UPDATE}\nbranch 580\ncard Tesla P40, 6.1")
+    assert site.plan(Patch(driver_branch=595)).drivers["w1"].lines == ("nvidia-driver: 1 → 2",)
+
+
+@pytest.mark.parametrize(("card", "branch"), [("NVIDIA L4, 8.9", 595), ("Tesla V100, 7.0", 580)])
+def test_the_branch_that_was_asked_for_is_installed(make_world, card, branch):
+    site = make_world(WITH_GPU)
+    step = f"driver-step Inst nvidia-driver [570.1-1] ({branch}.1-1 NVIDIA [amd64])"
+    with_driver(site, f"package install installed nvidia-driver 570.1-1\n{step}\nbranch 570\ncard {card}")
+    assert site.run(Patch(("w1",), driver_branch=branch)).exit_code is ExitCode.DONE
     assert site.did("update kernel and driver")
 
 

@@ -41,7 +41,7 @@ from mlops_infra.phases.lifecycle.patch import (
 )
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["Patch", "PatchPlan", "Patched"]
+__all__ = ["Patch", "PatchPlan", "Patched", "check_gpu_hosts"]
 
 BOOTING = 900
 """Seconds in which a machine must be back. Firmware of large servers takes several minutes."""
@@ -114,7 +114,7 @@ class Patched:
 class Patch:
     """`hosts patch` of the hosts in `names`, or of all. `reboots`: whether machines that need it are rebooted.
 
-    `driver_branch`: the branch that their GPU drivers move to. Without it each keeps its own.
+    `driver_branch`: the branch that the drivers of those with `gpu` move to. Without it each keeps its own.
     """
 
     names: tuple[str, ...] = ()
@@ -355,6 +355,21 @@ class _Patching:
             host.name: boot_of(cluster, host, seen.of(host.name), self.driver_branch) for host in hosts if serves(host)
         }
         return {name: state for name, state in states.items() if state}
+
+
+def check_gpu_hosts(cluster: Cluster, names: Sequence[str]) -> None:
+    """Raises UsageError unless every named host has `gpu`. Without names one such host is enough."""
+    check_names(cluster, names)
+    with_gpu = [host.name for host in cluster.all_hosts if host.gpu]
+    if not with_gpu:
+        remedy = "Leave out --driver-branch. For a host with NVIDIA's cards, first set `gpu: nvidia` and run `up`."
+        raise UsageError("--driver-branch: no host has `gpu` in cluster.yaml", remedy=remedy)
+    for name in names:
+        if name not in with_gpu:
+            raise UsageError(
+                f"--driver-branch: {name} has no `gpu` in cluster.yaml",
+                remedy=f"Name only hosts with `gpu` ({', '.join(with_gpu)}), or leave out --driver-branch.",
+            )
 
 
 def _chosen(cluster: Cluster, names: Iterable[str], now: Situation) -> tuple[Host, ...]:

@@ -36,9 +36,12 @@ def boot_of(cluster: Cluster, host: Host, facts: Facts, branch: int | None = Non
 
 
 def driver_of(cluster: Cluster, host: Host, branch: int | None = None) -> Driver:
-    """The driver that the host may have, whatever cluster.yaml says. `branch`: the one that was asked for."""
+    """The driver that the host may have, whatever cluster.yaml says.
+
+    `branch`: the one that was asked for. A host without `gpu` keeps its own.
+    """
     (driver,) = (addon.driver for addon in host_needs(cluster, host) if addon.driver)
-    return replace(driver, branch=branch)
+    return replace(driver, branch=branch if host.gpu else None)
 
 
 def update_phases(cluster: Cluster, hosts: Iterable[Host]) -> tuple[Phase, ...]:
