@@ -14,7 +14,7 @@ from mlops_infra.app.init.answers import Answers, NewHost, parse_host
 from mlops_infra.app.init.backup_destination import parse_destination, prepare_destination
 from mlops_infra.app.init.existing.login import Login
 from mlops_infra.app.init.new_config import refuse_existing, write_cluster_file
-from mlops_infra.app.init.option_values import refuse_invalid
+from mlops_infra.app.init.option_values import refuse_invalid, refuse_unfit_ranges
 from mlops_infra.cli.init_questions import ask_destination, ask_hosts, ask_name, ask_optional, parse_size
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
@@ -41,11 +41,11 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     ),
     endpoint: str = typer.Option("", "--endpoint", metavar="NAME", help="The DNS name or address of the API."),
     pool: str = typer.Option("", "--pool", metavar="FIRST-LAST", help="Addresses for MetalLB."),
-    pod_cidr: str = typer.Option(
-        "", "--pod-cidr", metavar="NETWORK", help="Addresses of pods; default: 10.244.0.0/16."
+    pod_cidr: str | None = typer.Option(
+        None, "--pod-cidr", metavar="NETWORK", help="Addresses of pods; default: 10.244.0.0/16."
     ),
-    service_cidr: str = typer.Option(
-        "", "--service-cidr", metavar="NETWORK", help="Addresses of Services; default: 10.96.0.0/16."
+    service_cidr: str | None = typer.Option(
+        None, "--service-cidr", metavar="NETWORK", help="Addresses of Services; default: 10.96.0.0/16."
     ),
     kubernetes: str = typer.Option("", "--kubernetes", metavar="VERSION", help="The Kubernetes version."),
     ml: str = typer.Option("", "--ml", metavar="DOMAIN", help="Add MLflow, S3, a registry and a queue at this domain."),
@@ -91,10 +91,13 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         "--endpoint": endpoint,
         "--kubernetes": kubernetes,
         "--ml": ml.strip(),
-        "--pod-cidr": pod_cidr,
-        "--service-cidr": service_cidr,
     }
-    refuse_invalid(values, {"lb": lb, "master": master, "worker": worker}, pool)
+    refuse_invalid(
+        values,
+        ranges={"--pod-cidr": pod_cidr, "--service-cidr": service_cidr},
+        hosts={"lb": lb, "master": master, "worker": worker},
+        pool=pool,
+    )
     destination = _destination(backup_to, is_adopting=bool(from_cluster))
     if from_cluster:
         hosts = {"--from-ansible": from_ansible, "--lb": lb, "--master": master, "--worker": worker}
@@ -129,8 +132,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     answers.lb_settings = {"external": external_lb} if external_lb else answers.lb_settings
     answers.endpoint, answers.kubernetes = endpoint or answers.endpoint, kubernetes or answers.kubernetes
     answers.pool, answers.ml, answers.gpus = pool or answers.pool, ml.strip() or None, gpu
-    answers.pod_cidr = pod_cidr or None
-    answers.service_cidr = service_cidr or None
+    answers.pod_cidr = pod_cidr
+    answers.service_cidr = service_cidr
     answers.store_size = size
     answers.backup_to = destination
     refuse_existing(options.config, force=force)
@@ -143,6 +146,7 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
 
 
 def _write(options: Options, answers: Answers, ignored: list[str], *, force: bool, is_adopting: bool) -> None:
+    refuse_unfit_ranges(answers, options.config)
     steps = prepare_destination(answers.backup_to, options.config) if answers.backup_to else []
     try:
         warnings = write_cluster_file(options.config, answers, force=force)

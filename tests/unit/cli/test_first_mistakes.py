@@ -41,6 +41,42 @@ def test_an_invalid_value_is_refused_before_anything_is_written(tmp_path, capsys
     assert init(tmp_path) == 0
 
 
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ("--pod-cidr=", "--pod-cidr: the value is empty"),
+        ("--service-cidr=", "--service-cidr: the value is empty"),
+        ("--pod-cidr 172.20.0.0/16 --service-cidr 172.20.8.0/24", "overlaps --pod-cidr"),
+        ("--pod-cidr 192.0.2.0/24", "the address of m1, 192.0.2.11, is inside --pod-cidr"),
+        ("--service-cidr 192.0.2.0/24", "the address of m1, 192.0.2.11, is inside --service-cidr"),
+        ("--service-cidr 192.0.2.128/25 --pool 192.0.2.200-210", "overlaps --service-cidr"),
+        ("--pod-cidr 172.20.0.0/24 --worker w1=192.0.2.12", "is large enough for 1 nodes"),
+        ("--service-cidr 172.20.0.0/29", "--service-cidr 172.20.0.0/29 is too small"),
+        ("--service-cidr 172.20.0.0/28 --ml ml.example.com", "--service-cidr has no room"),
+        ("--service-cidr 172.20.0.0/29 --master m2=192.0.2.12", "is too small"),
+        ("--service-cidr 172.20.0.0/29 --worker w1=w1.example.com", "is too small"),
+        ("--service-cidr 10.0.0.0/8", "is too large"),
+    ],
+)
+def test_an_unusable_range_is_refused_before_anything_is_written(tmp_path, capsys, options, said):
+    assert init(tmp_path, *options.split()) == 5
+    assert not list(tmp_path.iterdir())
+    assert said in capsys.readouterr().err
+
+
+def test_a_good_range_does_not_keep_an_incomplete_file_from_being_written(tmp_path, capsys):
+    assert init(tmp_path, "--pod-cidr", "172.20.0.0/16", "--master", "m2=192.0.2.12") == 5
+    assert "is written, but not complete" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("option", ["--pod-cidr", "--service-cidr"])
+@pytest.mark.parametrize("cidr", ["172.32.0.0/16", "239.1.0.0/16"])
+def test_a_public_or_multicast_range_is_refused(tmp_path, capsys, option, cidr):
+    assert init(tmp_path, option, cidr) == 5
+    assert not list(tmp_path.iterdir())
+    assert f"{option}: {cidr} is not a private network" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("host", [["--master", "m2=192.0.2.12"], ["--worker", "w1=w1.example.com"]])
 def test_a_file_that_only_lacks_something_is_written(tmp_path, capsys, host):
     assert init(tmp_path, *host) == 5
