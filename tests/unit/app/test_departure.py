@@ -9,6 +9,15 @@ from mlops_infra.core import CommandFact
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 
 NEW = "192.0.2.42"
+ONE_HOST = """\
+name: site
+ssh: {user: ops}
+hosts:
+  masters:
+    - {name: m1, address: 192.0.2.11}
+versions:
+  kubernetes: "1.31.4"
+"""
 
 
 def phases(world, *command, **more):
@@ -102,6 +111,24 @@ def test_a_machine_that_holds_a_master_is_replaced_only_on_request(site):
     with pytest.raises(InfraError, match="still has the files of a master"):
         site.do("replace", "m2", reset=False)
     assert site.do("replace", "m2").exit_code is ExitCode.DONE
+
+
+@pytest.mark.parametrize("address", ["", NEW])
+def test_the_only_host_is_not_replaced_but_moved_or_restored(make_world, address):
+    world = make_world(ONE_HOST)
+    world.dies("m1")
+    with pytest.raises(InfraError, match="it is the only master") as refused:
+        world.do("replace", "m1", address=address)
+    assert "masters move" in refused.value.remedy and "backup restore" in refused.value.remedy
+    assert (world.config.read_text(), world.log) == (ONE_HOST, [])
+
+
+def test_the_only_master_of_several_hosts_can_only_be_restored(make_world):
+    world = make_world(without(without(CONFIG, "m2"), "m3"))
+    world.dies("m1")
+    with pytest.raises(InfraError, match="it is the only master") as refused:
+        world.do("replace", "m1")
+    assert "masters move" not in refused.value.remedy and "backup restore" in refused.value.remedy
 
 
 def test_an_interrupted_replacement_continues(site):

@@ -59,6 +59,8 @@ class ReplaceMaster(Departing):
         names = [host.name for host in platform.cluster.hosts.masters]
         if self.name not in names:
             raise UsageError(f"There is no master {self.name}", remedy=f"The masters are {', '.join(names)}.")
+        if len(names) == 1:
+            raise _only_master(platform.cluster)
         old, edit = platform, None
         if self.address not in ("", platform.cluster.host_named(self.name).address):
             # Raises ConfigProblems for an address that cannot be.
@@ -151,6 +153,21 @@ def _moved(cluster: Cluster, name: str, address: str) -> Cluster:
         host.model_copy(update={"address": address}) if host.name == name else host for host in cluster.hosts.masters
     )
     return cluster.with_hosts(masters=masters)
+
+
+def _only_master(cluster: Cluster) -> InfraError:
+    remedy = "Give a new machine its address, and run: mlops-infra backup restore"
+    if cluster.can_move:
+        remedy = (
+            "If it has a new address, write that into cluster.yaml, and run `mlops-infra hosts trust` and "
+            "`mlops-infra masters move`. To bring the platform to a new machine: mlops-infra backup restore"
+        )
+    return InfraError(
+        "nothing was replaced: it is the only master",
+        host=cluster.hosts.masters[0].name,
+        cause="A new master gets the cluster's data from the other masters.",
+        remedy=remedy,
+    )
 
 
 def _silent(name: str, problem: HostProblem | None) -> InfraError:
