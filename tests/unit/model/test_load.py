@@ -166,6 +166,13 @@ def test_a_misspelled_key_gets_a_correction(line: str, hint: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("item", "hint"), [("docker", "allowed: `kubernetes`"), ("kubernets", "did you mean `kubernetes`?")]
+)
+def test_a_wrong_item_of_a_list_gets_the_allowed_values(item: str, hint: str) -> None:
+    assert only(f"{MINIMAL}host: {{accept_expired_keys: [{item}]}}\n").hint == hint
+
+
+@pytest.mark.parametrize(
     ("line", "said"),
     [
         ("versions: {kubernetes: 1.30}", "`1.30` is not a whole version such as 1.31.4"),
