@@ -5,10 +5,11 @@ import re
 import subprocess
 import sys
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
-from mlops_infra.addons.gpu.addon import _START_PLUGIN, ADDON
+from mlops_infra.addons.gpu.addon import ADDON, _objects
 from mlops_infra.addons.gpu.checks import _SMOKE
 from mlops_infra.addons.gpu.driver import DRIVER, PLUGIN_SETTINGS, TOOLKIT
 from mlops_infra.addons.gpu.report import REPORT, driver_findings, fabric_restart_fault, probes_of
@@ -18,6 +19,14 @@ from mlops_infra.operations.patch import boot_probe
 from reference_platform import reference_cluster
 
 OLD, NEW = "6.8.0-50-generic", "6.8.0-51-generic"
+UPSTREAM_PLUGIN = b"""\
+kind: DaemonSet
+apiVersion: apps/v1
+metadata: {name: nvidia-device-plugin-daemonset, namespace: kube-system}
+spec:
+  selector: {matchLabels: {name: plugin}}
+  template: {spec: {volumes: [], containers: [{name: plugin, image: "nvcr.io/nvidia/plugin:v1", volumeMounts: []}]}}
+"""
 
 
 def run(root, script, modules="", **programs):
@@ -160,7 +169,11 @@ def test_a_missing_fabric_manager_is_found(tmp_path, card, path, package, remedy
 
 @pytest.mark.parametrize("starts", [1, 2])
 def test_a_second_start_of_fabric_manager_asks_for_a_reboot(tmp_path, starts):
-    journal = f'case "$*" in *UNIT=nvidia-fabricmanager.service*) yes Started | head -n {starts} ;; esac'
+    journal = f"""
+case " $* " in *" UNIT=nvidia-fabricmanager.service "*) yes Started | head -n {starts} ;; *) exit ;; esac
+case " $* " in *" -b "*) ;; *) echo Started in an earlier boot ;; esac
+case " $* " in *" MESSAGE_ID=39f53479d3a045ac8e11786248231fbf "*) ;; *) echo Starting ;; esac
+"""
     said = run(tmp_path, REPORT.script, "/nvidia.ko", nvidia_smi=":", journalctl=journal)
     fault = fabric_restart_fault(cluster_with().nodes[0], Facts({REPORT: CommandFact(0, said)}))
     assert bool(fault and fault.reboots) is (starts == 2)
@@ -186,7 +199,12 @@ def test_persistence_is_the_remedy_after_a_timeout(tmp_path):
     ],
 )
 def test_only_cards_that_can_use_an_images_libcuda_get_the_hook(tmp_path, cards, disabled):
-    said = run(tmp_path, _START_PLUGIN, chroot=f"echo '{cards}'", nvidia_device_plugin='echo "$CDI_DISABLE_HOOKS"')
+    objects = _objects(cluster_with(), SimpleNamespace(manifest=lambda _: UPSTREAM_PLUGIN))
+    (daemon_set,) = (one for one in objects if one["kind"] == "DaemonSet")
+    (plugin,) = daemon_set["spec"]["template"]["spec"]["containers"]
+    said = run(
+        tmp_path, plugin["command"][-1], chroot=f"echo '{cards}'", nvidia_device_plugin='echo "$CDI_DISABLE_HOOKS"'
+    )
     assert said.strip() == disabled
 
 
