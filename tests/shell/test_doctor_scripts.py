@@ -159,7 +159,7 @@ def test_the_number_of_programs_does_not_grow_with_the_certificates(host: Sandbo
     asked = probes_of(cluster, CHECKS)["m1"]
     host.observe(asked)
     started = Counter(host.run("cat /tmp/started").split())
-    assert started["awk"] == 3, "for all certificates, the packages of a driver, and the interface of a firewall"
+    assert started["awk"] == 2, "for all certificates, and the packages of a driver"
     assert started["openssl"] <= 4, "own API server, endpoint, and two questions to etcd"
     assert started["crictl"] <= 2
     assert started["df"] == 4, "space, inodes, all directories with data, and which disks to search for large files"
