@@ -37,11 +37,13 @@ ensure(
 )
 put("52mlops-infra", "/etc/apt/apt.conf.d/52mlops-infra")
 put("needrestart.conf", "/etc/needrestart/conf.d/mlops-infra.conf")
+put("sleep.conf", "/etc/systemd/sleep.conf.d/mlops-infra.conf")
 apt.packages(packages=[*host.data.base_packages, "chrony"])
 put("chrony", "/etc/default/chrony")
 systemd.service(service="chrony", running=True, enabled=True)
 
 if IS_NODE:
+    put("needrestart-nvidia.conf", "/etc/needrestart/conf.d/mlops-infra-nvidia.conf")
     put("modules.conf", "/etc/modules-load.d/mlops-infra.conf")
     ensure(
         "grep -qw overlay /proc/filesystems && test -e /proc/sys/net/bridge/bridge-nf-call-iptables"
@@ -56,6 +58,7 @@ if IS_NODE:
     ensure("tail -n +2 /proc/swaps", "", "swapoff -a")
     ensure("systemctl is-enabled swap.target", "masked", "systemctl mask swap.target")
     files.file(path="/usr/lib/systemd/system-generators/zram-generator", present=False)
+    put("kubelet-swap.conf", "/etc/systemd/system/kubelet.service.d/mlops-infra-swap.conf")
     put("containerd-limits.conf", "/etc/systemd/system/containerd.service.d/mlops-infra.conf")
     apt.packages(packages=host.data.platform_packages)
     ensure("apt-mark showhold", " ".join(HELD), f"apt-mark hold {' '.join(HELD)}")

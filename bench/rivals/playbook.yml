@@ -22,6 +22,8 @@
       ansible.builtin.copy: {src: files/52mlops-infra, dest: /etc/apt/apt.conf.d/52mlops-infra, mode: "0644"}
     - name: needrestart kept off
       ansible.builtin.copy: {src: files/needrestart.conf, dest: /etc/needrestart/conf.d/mlops-infra.conf, mode: "0644"}
+    - name: no sleep
+      ansible.builtin.copy: {src: files/sleep.conf, dest: /etc/systemd/sleep.conf.d/mlops-infra.conf, mode: "0644"}
     - name: base packages and time synchronisation
       ansible.builtin.apt: {name: "{{ base_packages + ['chrony'] }}", state: present}
     - name: time synchronisation options
@@ -35,6 +37,8 @@
 - hosts: nodes
   gather_facts: false
   tasks:
+    - name: needrestart kept off NVIDIA's services
+      ansible.builtin.copy: {src: files/needrestart-nvidia.conf, dest: /etc/needrestart/conf.d/mlops-infra-nvidia.conf, mode: "0644"}
     - name: modules at boot
       ansible.builtin.copy: {src: files/modules.conf, dest: /etc/modules-load.d/mlops-infra.conf, mode: "0644"}
     - name: modules now
@@ -56,6 +60,9 @@
       ansible.builtin.systemd_service: {name: swap.target, masked: true}
     - name: no swap on zram
       ansible.builtin.file: {path: /usr/lib/systemd/system-generators/zram-generator, state: absent}
+    - name: swap off before the kubelet starts
+      ansible.builtin.copy: {src: files/kubelet-swap.conf, dest: /etc/systemd/system/kubelet.service.d/mlops-infra-swap.conf, mode: "0644"}
+      notify: reload systemd
     - name: containerd limits
       ansible.builtin.copy: {src: files/containerd-limits.conf, dest: /etc/systemd/system/containerd.service.d/mlops-infra.conf, mode: "0644"}
       notify: restart containerd
@@ -78,5 +85,7 @@
     - name: kubelet enabled
       ansible.builtin.systemd_service: {name: kubelet, enabled: true}
   handlers:
+    - name: reload systemd
+      ansible.builtin.systemd_service: {daemon_reload: true}
     - name: restart containerd
       ansible.builtin.systemd_service: {name: containerd, state: restarted, daemon_reload: true}
