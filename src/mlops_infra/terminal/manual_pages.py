@@ -18,9 +18,11 @@ MERGED_PAGES = {
     "how-to/from-laptop": "how-to/existing-projects",
     "how-to/from-slurm": "how-to/existing-projects",
     "how-to/interrupted": "how-to/nodes",
+    "how-to/ml-database-dumps": "how-to/ml-data",
     "how-to/older-projects": "how-to/existing-projects",
     "how-to/replace-a-master": "how-to/nodes",
     "how-to/second-load-balancer": "how-to/nodes",
+    "how-to/shared-folder": "how-to/data-folders",
     "how-to/timeouts": "how-to/troubleshooting",
     "reference/queue": "how-to/queue",
 }
