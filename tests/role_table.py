@@ -21,7 +21,7 @@ def column(title):
         for action, cell in cells.items()
         if action.endswith("`speech`")
     }
-    listed = paragraphs[paragraphs.index("No grant may do any of these:") + 1]
+    listed = paragraphs[paragraphs.index("No role of the table may do these:") + 1]
     forbidden = {
         action: place if title == "Where" else "no"
         for place, actions in re.findall(r"(?m)^- (\w+): (.*)\.$", listed)
