@@ -1,4 +1,8 @@
-"""The cache directory, and in it the templates that would be compiled in every run (decision 0020)."""
+"""The cache directory, and in it the templates that would be compiled in every run.
+
+Caching the code of `dataclasses` too would save 0.2 s, but needs a patch of the standard library. A process in the
+background would keep secrets and connections after the command.
+"""
 
 from __future__ import annotations
 

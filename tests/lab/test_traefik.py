@@ -105,7 +105,7 @@ def switched(lab: PlatformLab, before: str, after: str) -> None:
     move.
 
     Connections through HAProxy are not interrupted. Open connections to the LoadBalancer address are reset when it
-    moves (docs/decisions/0012), for less than a second.
+    moves, for less than a second.
     """
     choose(lab, before, after)
     service = ingress_service(lab)

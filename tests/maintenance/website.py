@@ -1,6 +1,9 @@
 """Builds the manual as a website: `make site`.
 
 The pages link to files outside docs/, and the repository has no public address. So each such file becomes a page too.
+
+Zensical is the successor of Material for MkDocs, whose life ends on 5 May 2027. The wheels have the pages as Markdown,
+because with the built site every installation from a checkout would need the generator.
 """
 
 from __future__ import annotations

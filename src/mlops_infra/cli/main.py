@@ -1,4 +1,7 @@
-"""The command line: the table of commands, which are loaded when called, and the exit codes."""
+"""The command line: the table of commands, which are loaded when called, and the exit codes.
+
+Help is plain text, because rich would double its time.
+"""
 
 from __future__ import annotations
 

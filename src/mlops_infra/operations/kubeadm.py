@@ -190,7 +190,8 @@ def _carried(joiner: Joiner, seed: str, inputs: Inputs) -> _Carried:
 def _filled(joiner: Joiner, discovery: str, inputs: Inputs) -> dict[str, Any]:
     """The JoinConfiguration with the cluster's CA, the token and, for a master, the certificate key.
 
-    Discovery by a file that holds the CA, not by token: see decision 0014.
+    Discovery is by a file that holds the CA. By token, each of the first joins would wait five seconds for a signature
+    of the controller manager, and `cluster-info` would have to allow anonymous access.
     """
     document = dict(joiner.document)
     document["discovery"] = {"file": {"kubeConfigPath": discovery}, "tlsBootstrapToken": inputs["token"].reveal()}

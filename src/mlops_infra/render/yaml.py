@@ -1,4 +1,7 @@
-"""Writes YAML: the same value always gives the same text."""
+"""Writes YAML: the same value always gives the same text.
+
+ruamel.yaml would write YAML 1.2, where `yes` is text. Kubernetes reads YAML 1.1, where it is a boolean.
+"""
 
 from __future__ import annotations
 

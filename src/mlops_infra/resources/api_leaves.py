@@ -1,6 +1,9 @@
 """Compares a manifest with the object in the API, leaf by leaf.
 
 Only leaves of the manifest count: the API server and other field managers add their own.
+
+A dry-run apply would cost another exchange, call admission webhooks that may be the broken part, and hide a manual edit
+that the server treats as equal.
 """
 
 from __future__ import annotations

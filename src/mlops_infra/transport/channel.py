@@ -4,6 +4,9 @@ It knows nothing about sudo or the engine. Fabric's `run` is not used: it reads 
 threads, and its timeout leaves the remote process running. paramiko's file objects can deadlock when a command writes
 much to stderr. Here the calling thread reads stdout and stderr together, and a second thread writes stdin where the
 input is larger than the channel's window.
+
+This uses two internals of paramiko, `_send_user_message` and `in_buffer.set_event`. So a new major version of paramiko
+must pass tests/ssh before we allow it.
 """
 
 from __future__ import annotations

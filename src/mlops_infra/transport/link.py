@@ -1,4 +1,8 @@
-"""Authenticated SSH connections: Fabric over our own sockets, with pinned host keys. Only this module uses Fabric."""
+"""Authenticated SSH connections: Fabric over our own sockets, with pinned host keys. Only this module uses Fabric.
+
+Left to itself, Fabric 3.2 accepts any host key and lets `~/.ssh/config` override the program. Its `sudo` sends the
+password whenever the prompt appears in the output, and its `put` cannot become root.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 `ingress.controller` selects the controller. The rest of the platform only knows its node ports (`lb.ingress`) and the
 path of its health check (`Cluster.ingress.health_path`). Each controller has its own inventory in the cluster, and is
 deleted only when the other one is ready.
+
+Traefik is the default because it reads the annotations of the retired ingress-nginx. F5's controller reads other ones,
+and with the Gateway API every Ingress would have to be converted.
 """
 
 from __future__ import annotations

@@ -34,7 +34,12 @@ _PAUSE = {
     "spec": {"addresses": ["192.0.2.0/32", "192.0.2.0/32"]},
 }
 """A pool that overlaps itself: while it exists MetalLB's configuration is invalid, and MetalLB keeps the one it has.
-docs/decisions/0016-metallb-pauses-while-pools-change.md"""
+
+Moving a range to another pool takes two writes, and in MetalLB 0.14.8 both orders fail: the webhook refuses a new pool
+that overlaps the old one, and without the old one the controller takes the addresses away within milliseconds. So `up`
+creates this pool, writes all others, and deletes it. The webhook does not get our requests; `validate` and preflight
+check the pools instead. Deleting the webhook or stopping the controller would leave it so after an interruption.
+"""
 _NOT_OURS = {
     "name": "not-mlops-infra",
     "expression": f'!has(request.options.fieldManager) || request.options.fieldManager != "{FIELD_MANAGER}"',

@@ -1,4 +1,8 @@
-"""A bucket of an S3-compatible store, through boto3 (docs/decisions/0010)."""
+"""A bucket of an S3-compatible store, through boto3.
+
+boto3 is optional, because it needs 31 MB and most sites copy by SSH. Its keys come from cluster.yaml's secrets, never
+from its own search in `~/.aws`. minio-py is tested less with other stores, and s3fs is based on boto as well.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
 """`smoke`: pods on every worker in a temporary namespace, probed from inside and outside the cluster.
 
-The pods run the image of CoreDNS, which every kubeadm cluster has (docs/decisions/0007). Probes read its metrics page,
-which contains the random zone name of this test. Probes from inside the cluster run in the network namespace of a pod,
-with the bash of its host.
+The pods run the image of CoreDNS, which every kubeadm cluster has, so an air-gapped site needs no other. Probes read
+its metrics page, which contains the random zone name of this test. Probes from inside the cluster run in the network
+namespace of a pod, with the bash of its host. `kubectl exec` would need a shell in the image, and fails when the
+kubelet's certificate is wrong, which is not a fault of the network.
 """
 
 from __future__ import annotations

@@ -4,6 +4,11 @@ The answer consists of tab-separated records, `kind, number, mark, …`, between
 `END <nonce> <count>`. Marks: `=` an answer, `-` absent, `!` unreadable. Files and the output of commands are in one
 record, API objects in another: base64 of frames that start and end with the nonce. `engine.protocol.parse` reads the
 answer; both number the probes with `numbered`.
+
+One curl reads sixteen API objects at a time, in a quarter of kubectl's time. Several objects of a kind in one namespace
+are requested as a list, but never Secrets or objects without a namespace, whose lists can be large or belong to others.
+A list by label would make the API server read every object of that kind. Only CRDs are read from the server's cache,
+which may be older than the apply whose result we check.
 """
 
 from __future__ import annotations

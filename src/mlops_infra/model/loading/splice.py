@@ -1,4 +1,7 @@
-"""Changes one value in the text of a YAML file, and no other character."""
+"""Changes one value in the text of a YAML file, and no other character.
+
+ruamel.yaml's round trip would drop the zero of `1.30`, and change the indentation.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 This module converts the nodes of ruamel.yaml itself instead of using a constructor: it reports all duplicate keys (a
 constructor stops at the first), keeps the spelling of `1.30`, and ignores tags that create objects. As in YAML 1.2 only
 `true` and `false` are booleans; `off`, `yes` and `no` are text.
+
+PyYAML has no positions after loading, and takes `swap: off` for a boolean. pydantic checks the values, because JSON
+Schema alone cannot compare two places of a file.
 """
 
 from __future__ import annotations

@@ -28,21 +28,30 @@ PYTHON = "docker.io/library/python:3.13-slim"
 
 @dataclass(frozen=True, slots=True)
 class Component:
-    """A table `versions.NAME` of a release.toml. docs/explanation/architecture.md describes its keys."""
+    """A table `versions.NAME` of a release.toml."""
 
     default: str
+    """The version of a new platform, and what `upgrade apply addons` installs."""
     title: str = ""
+    """Its name in messages."""
     source: str = ""
     oldest_kubernetes: str = ""
+    """What the default needs. An older Kubernetes gets the version under `together` in release_data.toml."""
     is_upgraded_by_up: bool = False
+    """`up` itself installs a newer version. Other components wait for `upgrade apply`."""
     ends: Mapping[str, date] = field(default_factory=dict)
+    """The end of life by minor release. Without it, minor releases before the default count as unmaintained."""
     bounds: Mapping[str, str] = field(default_factory=dict)
+    """The range of versions that work."""
     since: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """What differs from a minor release on."""
     seen: Mapping[str, str] = field(default_factory=dict)
     named: Mapping[str, str] = field(default_factory=dict)
+    """`seen` and `named` are the evidence by version, as in release_evidence.toml."""
     files: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     files_at: str = ""
     mirror_folder: str = ""
+    """The folder in a mirror of `files`, which are upstream's manifests with their sha256. `files_at` is their URL."""
 
 
 @cache

@@ -1,4 +1,7 @@
-"""Writes nested dicts as TOML, for containerd's config.toml: tables, strings, numbers, booleans and lists of those."""
+"""Writes nested dicts as TOML, for containerd's config.toml: tables, strings, numbers, booleans and lists of those.
+
+tomli-w would be one more dependency for these few types.
+"""
 
 from __future__ import annotations
 
