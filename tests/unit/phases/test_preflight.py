@@ -291,6 +291,12 @@ def test_a_master_keeps_the_address_with_which_it_joined(
     assert all("masters replace master-2 --allow-reset" in f.remedy for f in found)
 
 
+def test_only_a_restore_continues_after_an_interrupted_one(cluster: Cluster) -> None:
+    facts = facts_for(cluster, {"master-2": "prepared yes\nkubeadm yes\nstopped-by-restore yes\n"})
+    assert briefs(judge(cluster, facts)) == [("master-2", "refuse", "a move or a restore was interrupted")]
+    assert not judge(cluster, facts, restores=True)
+
+
 @pytest.mark.parametrize(("source", "severities"), [("10.0.0.12", []), ("10.0.0.9", ["warn"])])
 def test_a_master_connects_from_its_own_address(cluster: Cluster, source: str, severities: list[str]) -> None:
     found = judge(cluster, facts_for(cluster, {"master-2": f"prepared yes\nsource {source}\n"}))

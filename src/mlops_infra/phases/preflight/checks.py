@@ -84,6 +84,8 @@ def judge(
             found += _source(host, report)
             found += network_findings(cluster, host, report, is_new_platform=is_new_platform)
             found += _state(cluster, host, report, adopt=adopt, is_replaced=host.name in replace)
+            if report.is_stopped_by_restore and not restores:
+                found.append(_interrupted_restore(host))
             found += used_findings(cluster, host, report, facts[host.name])
             if report.kubeadm and not has_configuration:
                 found += _kubelet(cluster, host, facts[host.name].value(Package("kubelet")))
@@ -129,6 +131,17 @@ def _command(cluster: Cluster, host: Host) -> Command:
         has_volumes=cluster.ml.has_own_stores and cluster.runs_pods(host),
     )
     return Command("preflight", used_script(cluster, host) + text, timeout=35)
+
+
+def _interrupted_restore(host: Host) -> PreflightFinding:
+    return PreflightFinding(
+        host.name,
+        "refuse",
+        "a move or a restore was interrupted",
+        "it has stopped the control plane of this master",
+        "to continue it: mlops-infra backup restore --roll-back",
+        ends_with_reset=True,
+    )
 
 
 def _unreported(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:

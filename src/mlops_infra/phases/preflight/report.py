@@ -26,6 +26,8 @@ class HostReport:
     """Files with a CRI section for containerd."""
     advertised: str = ""
     """The address with which this master joined; empty on other hosts."""
+    is_stopped_by_restore: bool = False
+    """A restore has stopped this master's control plane, and has not started it again."""
     disks: Mapping[str, FileSystem | None] = field(default_factory=dict)
     """The file system of each data path; None if it could not be measured."""
     local_disks: tuple[FileSystem, ...] = ()
@@ -98,6 +100,7 @@ def parse_report(stdout: str) -> HostReport:
         kubeadm=values.get("kubeadm") == ["yes"],
         dropins=tuple(values.get("dropin", ())),
         advertised="".join(values.get("advertised", ())),
+        is_stopped_by_restore="stopped-by-restore" in values,
         disks=parse_disks(stdout),
         local_disks=parse_local_disks(stdout),
         listening=frozenset(int(port, 16) for port in values.get("listen", ())),
