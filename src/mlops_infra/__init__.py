@@ -1,3 +1,3 @@
 """mlops-infra: one cluster.yaml, one command, a production platform on bare machines."""
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"

@@ -202,9 +202,9 @@ def test_the_help_shows_at_most_25_commands(capsys):
 
 def test_the_version_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.run(["--version"]) == 0
-    assert capsys.readouterr().out == "mlops-infra 0.5.0\n"
+    assert capsys.readouterr().out == "mlops-infra 0.6.0\n"
     as_module = subprocess.run([sys.executable, "-m", "mlops_infra", "--version"], capture_output=True, check=True)
-    assert as_module.stdout == b"mlops-infra 0.5.0\n"
+    assert as_module.stdout == b"mlops-infra 0.6.0\n"
 
 
 @pytest.mark.parametrize("name", sorted(cli.COMMANDS))
