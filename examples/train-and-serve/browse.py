@@ -23,7 +23,7 @@ from mlops_infra.client.runs.forwarding import open_local_port
 from mlops_infra.errors import InfraError
 
 ENDPOINT = os.environ.get("ENDPOINT") or "wine"
-OF_ONE_CONNECTION = {b"host", b"connection", b"keep-alive", b"transfer-encoding", b"date"}
+HOP_BY_HOP_HEADERS = {b"host", b"connection", b"keep-alive", b"transfer-encoding", b"date"}
 
 
 class Relay:
@@ -46,7 +46,7 @@ class Relay:
             await PlainTextResponse(text, 502)(scope, receive, send)
             return
         response = StreamingResponse(body_of(answer), answer.status_code)
-        response.raw_headers = passed_on(answer.headers.raw)
+        response.raw_headers = forwarded_headers(answer.headers.raw)
         if "location" in answer.headers:
             response.headers["location"] = answer.headers["location"].replace(self._url, own_url, 1)
         await response(scope, receive, send)
@@ -55,15 +55,15 @@ class Relay:
         path = request.scope["raw_path"]
         if request.scope["query_string"]:
             path += b"?" + request.scope["query_string"]
-        headers = httpx.Headers(passed_on(request.headers.raw))
+        headers = httpx.Headers(forwarded_headers(request.headers.raw))
         if "origin" in headers:
             headers["origin"] = self._url
         url = httpx.URL(self._url, raw_path=path)
         return httpx.Request(request.method, url, headers=headers, content=await request.body())
 
 
-def passed_on(headers: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-    return [(name.lower(), value) for name, value in headers if name.lower() not in OF_ONE_CONNECTION]
+def forwarded_headers(headers: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    return [(name.lower(), value) for name, value in headers if name.lower() not in HOP_BY_HOP_HEADERS]
 
 
 async def body_of(answer: httpx.Response) -> AsyncIterator[bytes]:
@@ -94,9 +94,11 @@ def serve_all(page: socket.socket, mlflow: socket.socket, endpoint: socket.socke
     client = Client()
     login = client.session.login
     ca = login.variables["AWS_CA_BUNDLE"]
-    endpoint_url = start_relay(endpoint, client.endpoint(ENDPOINT).url, ca)
     mlflow_url = start_relay(mlflow, login.mlflow_url, ca)
-    key = client.key(ENDPOINT)
+    try:
+        about_endpoint = usage_of(start_relay(endpoint, client.endpoint(ENDPOINT).url, ca), client.key(ENDPOINT))
+    except InfraError as error:
+        about_endpoint = f"{error.brief}. To choose another: ENDPOINT=NAME make demo-ui"
 
     def announce(page_url: str) -> None:
         print(
@@ -106,8 +108,7 @@ Open these in your own browser, and share none of them. Ctrl-C closes them, and 
 mlops ui  {page_url}
 MLflow    {mlflow_url}
           user {login.variables["MLFLOW_TRACKING_USERNAME"]}, password {login.variables["MLFLOW_TRACKING_PASSWORD"]}
-Endpoint  {endpoint_url}
-          {usage_of(endpoint_url, key)}
+Endpoint  {about_endpoint}
 """,
             flush=True,
         )
@@ -118,10 +119,12 @@ Endpoint  {endpoint_url}
 def usage_of(url: str, key: str) -> str:
     """Returns how to call the endpoint. The key is in no argument of curl, where other users could read it."""
     if ENDPOINT != "wine":
-        return f"key {key}"
+        return f"{url}, with the key {key}"
     wine = '{"inputs": [[12.4, 0.9, 1.4, 10.6, 88, 2, 0.6, 0, 0.4, 2, 1, 1.8, 520]]}'
     curl = f"curl -sS --noproxy '*' -H @- {url}/invocations -H 'Content-Type: application/json' -d '{wine}'"
-    return f"For a prediction, paste this into another terminal:\n\necho 'Authorization: Bearer {key}' | {curl}"
+    return (
+        f"{url}\n\nFor a prediction, paste this into another terminal:\n\necho 'Authorization: Bearer {key}' | {curl}"
+    )
 
 
 if __name__ == "__main__":
@@ -132,4 +135,4 @@ if __name__ == "__main__":
     except KeyboardInterrupt:
         pass
     except InfraError as error:
-        sys.exit(f"{error.brief}. {error.remedy}")
+        sys.exit(f"error: {error.brief}\ntry: {error.remedy}")

@@ -1,8 +1,8 @@
 """Trains a small network on scikit-learn's digits for half an hour, and logs its curves: `digits.py RATE`."""
 
-import glob
 import sys
 import time
+from pathlib import Path
 
 import mlflow
 from sklearn.datasets import load_digits
@@ -10,7 +10,7 @@ from sklearn.model_selection import train_test_split
 from sklearn.neural_network import MLPClassifier
 
 # The lab's GPUs cannot compute. They report a load while their device is open.
-devices = [open(name) for name in glob.glob("/dev/nvidia[0-9]")]  # noqa: SIM115
+devices = [path.open() for path in Path("/dev").glob("nvidia[0-9]")]
 images, digits = load_digits(return_X_y=True)
 train, test, train_digits, test_digits = train_test_split(images / 16, digits, random_state=1)
 model = MLPClassifier(learning_rate_init=float(sys.argv[1]), random_state=1)

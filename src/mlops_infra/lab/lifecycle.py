@@ -71,6 +71,8 @@ def up(
     if install:
         builds = mirror and not default_directory().is_dir()
         compiles = builds and missing_packages(needed=COMPILER) and usable_source() == "source"
+        if mirror and any(node.gpu for node in cluster.nodes):
+            compiles = True
         install_missing(lambda text: _note(emit, text), PROGRAMS | (COMPILER if compiles else {}))
     need_programs()
     config = config.resolve()

@@ -37,7 +37,7 @@ PROGRAMS = {
 }
 """The Debian package of each program or file."""
 COMPILER = {"gcc": "gcc", "/usr/include/stdio.h": "libc6-dev"}
-"""The same for a mirror that is built from source."""
+"""The same for a mirror that is built from source, and for the stand-in for NVIDIA's driver."""
 _INSTEAD = (
     "Instead: run `make demo` in a virtual machine with Debian 13 (2 cores, 6 GiB of memory, 30 GiB of disk),\n"
     "or install the platform on such a machine: `mlops-infra docs small-platforms`."
@@ -107,6 +107,6 @@ def demo_report(demo: str = "demo") -> str:
     if missing:
         lines.append(f"apt will install: {', '.join(missing)}. No service of theirs stays enabled.")
     if compiler := missing_packages(needed=COMPILER):
-        lines.append(f"If the public registries cannot be reached, also: {', '.join(compiler)}.")
+        lines.append(f"For simulated GPUs, or if the public registries cannot be reached, also: {', '.join(compiler)}.")
     lines.append("`mlops-infra lab down` removes the lab and restores the kernel's settings.")
     return "\n".join(lines)

@@ -167,7 +167,7 @@ class Agent:
             # Not the run's id: another training may write the same model.
             files += digest_of_files(CODE, keeping.restored_files)
         secrets = secret_values(self.recipe, os.environ).values()
-        release = Release(rollout, self.job, self.tracking, self.waiting, self.log, secrets)
+        release = Release(rollout, self.job, self.tracking, self.waiting, self.log, secrets=secrets)
         urls = [url for url in self.recipe.data.values() if not weights or url != weights.url]
         data = self.waiting.when_possible(lambda: {url: digest_of_data(url, os.environ) for url in urls})
         if copies:

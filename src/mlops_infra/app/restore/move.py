@@ -68,7 +68,7 @@ class MoveMaster(PlatformChange[Move, Moved]):
             raise InfraError(
                 "a move or a restore was interrupted",
                 host=master.name,
-                remedy="To continue it: mlops-infra backup restore --roll-back",
+                remedy="Run that restore again. After a move: mlops-infra backup restore --roll-back",
             )
         if not state.joined_as or not state.data:
             remedy = "Check the address. To bring the platform to a new machine: mlops-infra backup restore"

@@ -139,7 +139,7 @@ def _interrupted_restore(host: Host) -> PreflightFinding:
         "refuse",
         "a move or a restore was interrupted",
         "it has stopped the control plane of this master",
-        "to continue it: mlops-infra backup restore --roll-back",
+        "run the same `mlops-infra backup restore` again. After a move: mlops-infra backup restore --roll-back",
         ends_with_reset=True,
     )
 

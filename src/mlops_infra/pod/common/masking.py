@@ -9,7 +9,7 @@ _SMALLEST_BUFFER = 512
 """A shorter piece ends where the program has ended it. It is shown whole, so that a prompt or a key never waits."""
 
 
-def without(secrets: Collection[bytes], text: bytes) -> bytes:
+def mask_secrets(text: bytes, secrets: Collection[bytes]) -> bytes:
     for secret in sorted(secrets, key=len, reverse=True):
         text = text.replace(secret, MASK)
     return text
@@ -19,7 +19,7 @@ def masked(pieces: Iterable[bytes], secrets: Collection[bytes]) -> Iterator[byte
     """Yields the output without the secrets, also where a full buffer has cut one in two."""
     held = b""
     for piece in pieces:
-        text = without(secrets, held + piece)
+        text = mask_secrets(held + piece, secrets)
         end = len(text)
         if held or len(piece) >= _SMALLEST_BUFFER:
             end = min((_start_of_cut(secret, text) for secret in secrets), default=end)

@@ -61,7 +61,7 @@ class Release:
     """The roll-out of one version. Every step can be repeated, because this pod may be replaced at any time."""
 
     def __init__(
-        self, rollout: Rollout, job: Job, tracking: Tracking, waiting: Waiting, log: Log, secrets: Collection[bytes]
+        self, rollout: Rollout, job: Job, tracking: Tracking, waiting: Waiting, log: Log, *, secrets: Collection[bytes]
     ) -> None:
         self.rollout, self.job, self.tracking, self.waiting, self.log = rollout, job, tracking, waiting, log
         self.serving, self.canary = rollout.serving, rollout.canary

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
-from mlops_infra.pod.common.masking import without
+from mlops_infra.pod.common.masking import mask_secrets
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.contract.endpoints import (
@@ -177,9 +177,9 @@ class Watch:
 
     def _explain(self, replicas: Replicas, why: str) -> str:
         """Returns the reason with the error in a replica's log, and adds that log to its own."""
-        why = without(self._secrets, why.encode()).decode().strip(" .")
-        ended = without(self._secrets, replicas.log_of_ended())
-        self.log.add(without(self._secrets, (ended or replicas.last_lines()) + replicas.failed_requests()))
+        why = mask_secrets(why.encode(), self._secrets).decode().strip(" .")
+        ended = mask_secrets(replicas.log_of_ended(), self._secrets)
+        self.log.add(mask_secrets((ended or replicas.last_lines()) + replicas.failed_requests(), self._secrets))
         if (error := last_error_in(ended).rstrip(".")) not in why:
             why += f". Its log says: {error}"
         environment = self.template["metadata"]["annotations"].get(STORED_ENVIRONMENT)
