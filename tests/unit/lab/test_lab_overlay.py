@@ -135,7 +135,8 @@ def test_the_demo_of_one_server_builds_only_what_its_file_enables():
     cluster = load_cluster(ROOT / ONE_SERVER).cluster
     plan = mirror_plan(cluster, make_twin(cluster), minimal=True)
     assert plan.codenames == ("trixie",)
-    assert not plan.components & {"ingress", "metallb", "monitoring", "metrics", "queue", "registry", "victorialogs"}
+    assert not plan.components & {"ingress", "metallb", "monitoring", "metrics", "registry", "victorialogs"}
+    assert plan.components >= {"gpu", "queue"}
 
 
 def test_no_host_of_a_lab_mounts_the_export_of_a_folder(config: Path) -> None:
