@@ -119,10 +119,17 @@ def test_apt_gets_each_package_from_its_own_site(sites, tmp_path):
     ]
 
 
-def test_apt_refuses_the_expired_key(sites, tmp_path):
-    expired = replace(sites, address="127.0.0.2", home=tmp_path / "home", has_expired_key=True)
-    shutil.copytree(sites.home / "keys", expired.home / "keys")
-    expired.publish()
+@pytest.fixture
+def expired(sites, tmp_path):
+    """The same sites, where the key of pkgs.k8s.io has expired."""
+    copy = replace(sites, address="127.0.0.2", home=tmp_path / "home", has_expired_key=True)
+    # An agent of GnuPG may leave its sockets behind, and these cannot be copied.
+    shutil.copytree(sites.home / "keys", copy.home / "keys", ignore=shutil.ignore_patterns("S.*"))
+    copy.publish()
+    return copy
+
+
+def test_apt_refuses_the_expired_key(expired, tmp_path):
     with expired.serving():
         done = expired.run(*apt_get(expired, tmp_path), "update")
     errors = [line for line in done.stderr.splitlines() if line.startswith("E:")]
@@ -130,10 +137,7 @@ def test_apt_refuses_the_expired_key(sites, tmp_path):
     assert "EXPKEYSIG" in done.stderr or "Expired" in done.stderr
 
 
-def test_the_first_tutorial_gets_past_the_expired_key_without_gnupg(sites, tmp_path):
-    expired = replace(sites, address="127.0.0.2", home=tmp_path / "home", has_expired_key=True)
-    shutil.copytree(sites.home / "keys", expired.home / "keys")
-    expired.publish()
+def test_the_first_tutorial_gets_past_the_expired_key_without_gnupg(expired, tmp_path):
     config = tmp_path / "cluster.yaml"
     hosts = ["--master", "gpu-1=10.0.0.11", "--gpu", "gpu-1", "--ml", "ml.example.com", "--kubernetes", "1.36.7"]
     assert run(["-c", str(config), "init", "--user", "ubuntu", *hosts]) == 0
