@@ -34,6 +34,7 @@ SETTINGS = Path("/etc/kueue/settings.json")
 _UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 _OTHER_PODS = f"/api/v1/pods?fieldSelector={_UNFINISHED}&labelSelector=%21kueue.x-k8s.io/podset"
 """The pods outside the queue that hold room. A watch reports one that ends as deleted."""
+_ASKED_FOR_CERTIFICATE = "mlops-infra.io/asked-for-certificate"
 _WATCH_SECONDS = 4
 _ROUNDS_PER_CHECK = 5
 """A check reads the volumes of each waiting Job."""
@@ -147,6 +148,20 @@ def watch_gpus(api: Api, gpus: GpuWatch, all_workloads: Informer[Json]) -> None:
         time.sleep(min(max(_WATCH_SECONDS, 20 * (time.thread_time() - start)), 10))
 
 
+def hasten_certificate(api: Api, certificates: Path) -> None:
+    """Changes this pod until the certificate that Kueue writes to its Secret at the first start is mounted.
+
+    The kubelet refreshes the volumes of a changed pod at once, and those of others only after up to two minutes.
+    """
+    path = path_of("kueue-system", f"pods/{socket.gethostname()}")
+    while not (certificates / "tls.crt").exists():
+        try:
+            api.patch(path, {"metadata": {"annotations": {_ASKED_FOR_CERTIFICATE: str(int(time.time()))}}})
+        except RequestError as error:
+            log.warning("%s", error)
+        time.sleep(_WATCH_SECONDS)
+
+
 class _Metrics(MetricsHandler):
     timeout = 30
     logs_errors = True
@@ -160,6 +175,7 @@ def main(port: str, certificates: str, cohort: str) -> None:
     MetricsServer(settings["metrics_port"], lambda _: as_text(gpus.samples), _Metrics).serve_in_background()
     webhooks = WebhookServer(int(port), Path(certificates), api, settings)
     threading.Thread(target=webhooks.serve_forever, daemon=True).start()
+    hasten_certificate(api, Path(certificates))
     all_workloads = Informer(api, f"{KUEUE}/workloads", without_managed_fields)
     all_workloads.start()
     threading.Thread(target=watch_gpus, args=(api, gpus, all_workloads), daemon=True).start()
