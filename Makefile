@@ -55,10 +55,10 @@ demo-ml: fit $(VENV)/.done  ## One server with the ML services (HOSTS=5: five); 
 	mlops-infra --lab ml status
 ifneq ($(STEPS),no)
 	examples/train-and-serve/demo.sh
-	[ $(HOSTS) != 1 ] || examples/train-and-serve/activity.sh
+	$(if $(filter 1,$(HOSTS)),examples/train-and-serve/activity.sh)
 	@printf '\n%s\n' 'To see it in your browser:  make demo-ui$(if $(filter 5,$(HOSTS)), HOSTS=5)'
 endif
-	@printf '\n%s\n' 'To continue:  eval "$$(make env)"; export MLOPS_INFRA_CONFIG=$(MLOPS_INFRA_CONFIG); cd examples/train-and-serve' \
+	@printf '\n%s\n' 'To continue:  eval "$$(make env)"; export MLOPS_INFRA_CONFIG=$(MLOPS_INFRA_CONFIG); cd examples/train-and-serve; . ./lab.sh' \
 		'The steps:  docs/tutorials/train-and-serve.md' 'To remove the lab:  eval "$$(make env)"; mlops-infra -c $(DEMO_ML_$(HOSTS)) lab down'
 
 demo-ui: $(VENV)/.done  ## After demo-ml: bring `mlops ui`, MLflow and the endpoint to 127.0.0.1, until Ctrl-C. Needs root.

@@ -103,7 +103,7 @@ def serve_all(page: socket.socket, mlflow: socket.socket, endpoint: socket.socke
     def announce(page_url: str) -> None:
         print(
             f"""
-Open these in your own browser, and share none of them. Ctrl-C closes them, and leaves the platform running.
+Open the first two in your own browser, and share none of this. Ctrl-C closes them, and leaves the platform running.
 
 mlops ui  {page_url}
 MLflow    {mlflow_url}

@@ -42,6 +42,8 @@ def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], N
     if not cluster.workbench.enabled:
         remedy = "Set `workbench: {enabled: true}` in cluster.yaml, and run: mlops-infra up"
         raise UsageError("--ml tests the command mlops, which this platform does not offer", remedy=remedy)
+    if options.lab:
+        _require_names_of_lab(cluster)
     gpu_hosts = _gpu_hosts(cluster, options.limit)
     if shutil.which("git") is None:
         raise UsageError("--ml runs the command mlops, which needs git", remedy="Install git on this machine.")
@@ -83,6 +85,13 @@ def _versions(cluster: Cluster) -> Iterator[str]:
     for addon in addons(cluster):
         if names := addon.components(addon.parts(cluster)):
             yield "configured: " + ", ".join(f"{name} {getattr(cluster.versions, name)}" for name in names)
+
+
+def _require_names_of_lab(cluster: Cluster) -> None:
+    """Raises UsageError unless the test runs under `lab run`, with the name of its endpoint."""
+    if NAME not in Path("/etc/hosts").read_text("utf-8"):
+        remedy = f"mlops-infra lab run --name {NAME} -- mlops-infra --lab smoke --ml"
+        raise UsageError(f"The names below {cluster.ingress.domain} resolve in the lab only for `lab run`", remedy=remedy)
 
 
 def _gpu_hosts(cluster: Cluster, limit: Sequence[str]) -> list[str]:
