@@ -91,7 +91,7 @@ def _require_names_of_lab(cluster: Cluster) -> None:
     """Raises UsageError unless the test runs under `lab run`, with the name of its endpoint."""
     if NAME not in Path("/etc/hosts").read_text("utf-8"):
         remedy = f"mlops-infra lab run --name {NAME} -- mlops-infra --lab smoke --ml"
-        raise UsageError(f"The names below {cluster.ingress.domain} resolve in the lab only for `lab run`", remedy=remedy)
+        raise UsageError(f"In the lab, only `lab run` resolves names below {cluster.ingress.domain}", remedy=remedy)
 
 
 def _gpu_hosts(cluster: Cluster, limit: Sequence[str]) -> list[str]:
