@@ -103,7 +103,7 @@ def test_the_page_mlflow_and_the_endpoint_open_on_this_machine_alone(printed_for
     login = re.search(r"user (\S+), password (\S+)", printed).groups()
     with httpx.Client(trust_env=False, timeout=60) as browser:
         assert mlflow in browser.get(f"{page}/api/grant", headers=token).text
-        wait_for(lambda: "no node has any free" in browser.get(f"{page}/api/queue", headers=token).text, 180, 3)
+        wait_for(lambda: re.search(r'"place": ?1', browser.get(f"{page}/api/queue", headers=token).text), 180, 3)
 
         def search(**options):
             return browser.post(f"{mlflow}/ajax-api/2.0/mlflow/experiments/search", json={"max_results": 9}, **options)

@@ -43,7 +43,7 @@ def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], N
         remedy = "Set `workbench: {enabled: true}` in cluster.yaml, and run: mlops-infra up"
         raise UsageError("--ml tests the command mlops, which this platform does not offer", remedy=remedy)
     if options.lab:
-        _require_names_of_lab(cluster)
+        _require_names_of_lab()
     gpu_hosts = _gpu_hosts(cluster, options.limit)
     if shutil.which("git") is None:
         raise UsageError("--ml runs the command mlops, which needs git", remedy="Install git on this machine.")
@@ -87,11 +87,11 @@ def _versions(cluster: Cluster) -> Iterator[str]:
             yield "configured: " + ", ".join(f"{name} {getattr(cluster.versions, name)}" for name in names)
 
 
-def _require_names_of_lab(cluster: Cluster) -> None:
+def _require_names_of_lab() -> None:
     """Raises UsageError unless the test runs under `lab run`, with the name of its endpoint."""
     if NAME not in Path("/etc/hosts").read_text("utf-8"):
         remedy = f"mlops-infra lab run --name {NAME} -- mlops-infra --lab smoke --ml"
-        raise UsageError(f"In the lab, only `lab run` resolves names below {cluster.ingress.domain}", remedy=remedy)
+        raise UsageError("In the lab, the platform's names resolve only with `lab run`", remedy=remedy)
 
 
 def _gpu_hosts(cluster: Cluster, limit: Sequence[str]) -> list[str]:
