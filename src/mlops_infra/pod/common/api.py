@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,7 +15,7 @@ import urllib3
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.connections import StatusError
-from mlops_infra.pod.common.web import Server, address, ignoring
+from mlops_infra.pod.common.web import RequestError, Server, address, ignoring
 
 ACCOUNT_FOLDER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ONLY_METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
@@ -31,6 +32,7 @@ GROUPS = {
     "localqueues": "kueue.x-k8s.io/v1beta2",
 }
 """The API versions of the kinds that are not in the core group."""
+_TIME_OF_A_LINE = re.compile(rb"^\d{4}-\d\d-\d\dT\S+ ", re.MULTILINE)
 
 
 def path_of(namespace: str, what: str) -> str:
@@ -94,9 +96,14 @@ class Api:
         return None
 
     def log(self, pod: str, container: str, **query: object) -> bytes:
+        """Returns a container's log. Raises RequestError, also for an error that the kubelet sends in its place."""
         self._read_token()
-        asked = urlencode({"container": container, **query})
-        return self.server.request("GET", path_of(self.namespace, f"pods/{pod}/log?{asked}"), None, {}, timeout=60)
+        # Such an error has the status 200, and only a log has times.
+        asked = urlencode({"container": container, "timestamps": "true", **query})
+        text = self.server.request("GET", path_of(self.namespace, f"pods/{pod}/log?{asked}"), None, {}, timeout=60)
+        if text and not _TIME_OF_A_LINE.match(text):
+            raise RequestError(f"pods/{pod}/log", 0, text.decode(errors="replace"))
+        return _TIME_OF_A_LINE.sub(b"", text)
 
     def call(self, method: str, path: str, body: object = None) -> Json:
         """Sends and receives JSON. Raises RequestError, also for an object that does not exist."""

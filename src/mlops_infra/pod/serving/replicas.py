@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from contextlib import suppress
 
 from mlops_infra.common.json_types import Json
@@ -78,11 +79,12 @@ class Replicas:
                 if not end or (status["name"] == "fetch" and not end["exitCode"]):
                     continue
                 # The kubelet may restart it between any two requests, and the new log is then still empty.
-                for previous in ("true", "false", "true"):
+                for previous in ("true", "false") * 3:
                     with suppress(RequestError):
-                        text = self._api.log(pod["metadata"]["name"], status["name"], previous=previous)
-                        if text and not text.startswith(b"unable to retrieve container logs"):
+                        if text := self._api.log(pod["metadata"]["name"], status["name"], previous=previous):
                             return text
+                    if previous == "false":
+                        time.sleep(1)
         return b""
 
     def nodes(self) -> set[str]:
