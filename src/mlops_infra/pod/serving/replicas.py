@@ -78,13 +78,18 @@ class Replicas:
                 end = _end_of(status)
                 if not end or (status["name"] == "fetch" and not end["exitCode"]):
                     continue
-                # The kubelet may restart it between any two requests, and the new log is then still empty.
-                for previous in ("true", "false") * 3:
-                    with suppress(RequestError):
-                        if text := self._api.log(pod["metadata"]["name"], status["name"], previous=previous):
-                            return text
-                    if previous == "false":
-                        time.sleep(1)
+                if text := self._log_of_last_try(pod["metadata"]["name"], status["name"]):
+                    return text
+        return b""
+
+    def _log_of_last_try(self, pod: str, container: str) -> bytes:
+        # The kubelet may restart it between any two requests, and the new log is then still empty.
+        for _ in range(3):
+            for previous in ("true", "false"):
+                with suppress(RequestError):
+                    if text := self._api.log(pod, container, previous=previous):
+                        return text
+            time.sleep(1)
         return b""
 
     def nodes(self) -> set[str]:
