@@ -22,9 +22,8 @@ import common  # noqa: F401 - it puts the tests' helpers on the path
 import mock_engine
 from results import publish
 
-from local_replica import free_port, haproxy, local_gateway, process, until
+from local_replica import free_port, local_gateway, process, running_haproxy, until
 from mlops_infra.client.serving import router_config
-from mlops_infra.client.serving.gateway import CONFIG_FILE
 from mlops_infra.pod.contract.keys import by_digest
 from mlops_infra.pod.routing.routes import LOAD, ROUTES_FILE, lua_literal
 from mlops_infra.pod.serving.admin_socket import ask_haproxy
@@ -53,7 +52,7 @@ def local_router(gateway_port: int) -> Iterator[int]:
         files = router_config.files(folder, folder, f"127.0.0.1:{port}", gateway_port)
         for name, text in (files | {ROUTES_FILE: f"return {lua_literal(routes)}"}).items():
             Path(folder, name).write_text(text)
-        with process([*haproxy(), "-db", "-f", f"{folder}/{CONFIG_FILE}"], port):
+        with running_haproxy(folder):
             ask_haproxy(folder, LOAD)
             yield port
 

@@ -23,6 +23,7 @@ from mlops_infra.mirror.uv import uv_program
 from mlops_infra.pod.common.web import RequestError, request
 from mlops_infra.pod.contract.keys import fingerprint
 from mlops_infra.pod.contract.order import Gateway, ServedModel
+from mlops_infra.pod.serving.admin_socket import ask_haproxy
 from mlops_infra.pod.serving.counts import Counts
 
 PRODUCTS = MirrorLayout(default_directory()).products
@@ -103,6 +104,22 @@ def haproxy():
     return haproxy_command(PRODUCTS, lambda _: None)
 
 
+@contextmanager
+def running_haproxy(folder, prefix=()):
+    """Runs HAProxy with the files in a folder, and waits until it takes commands. Its port opens before that."""
+    with process([*prefix, *haproxy(), "-db", "-f", Path(folder, gateway.CONFIG_FILE)]) as proxy:
+        until(lambda: takes_commands(folder) or proxy.poll() is not None)
+        assert proxy.poll() is None
+        yield proxy
+
+
+def takes_commands(folder):
+    try:
+        return bool(ask_haproxy(str(folder), "show info"))
+    except OSError:
+        return False
+
+
 @dataclass(frozen=True)
 class LocalGateway:
     port: int
@@ -156,8 +173,7 @@ def local_gateway(
             (folder / name).write_text(text)
         helper = [*prefix, sys.executable, "-c", _HELPER, told.to_json(), json.dumps(helper_port)]
         stack.enter_context(process(helper, helper_port, stderr=helper_log))
-        proxy = stack.enter_context(process([*prefix, *haproxy(), "-db", "-f", folder / gateway.CONFIG_FILE], port))
-        assert proxy.poll() is None
+        proxy = stack.enter_context(running_haproxy(folder, prefix))
         made = LocalGateway(port, helper_port, folder, proxy)
         if key:
             made.set_keys({"KEY": key})

@@ -16,10 +16,9 @@ from threading import Thread
 import pytest
 from stand_in_platform import StandInKubernetes
 
-from local_replica import free_port, haproxy, local_gateway, process, until
+from local_replica import free_port, local_gateway, running_haproxy, until
 from mlops_infra.client.api import EndpointOptions, Options
 from mlops_infra.client.serving import router_config
-from mlops_infra.client.serving.gateway import CONFIG_FILE
 from mlops_infra.pod.contract.endpoints import SERVES, WATCHES
 from mlops_infra.pod.contract.sleep import ROUTER, sleep_state, waking_of
 from mlops_infra.pod.jobs.objects import manifest
@@ -300,8 +299,7 @@ def router(team, replica):
         port = free_port()
         for name, text in router_config.files(folder, folder, f"127.0.0.1:{port}", replica, hold=3).items():
             Path(folder, name).write_text(text)
-        with process([*haproxy(), "-db", "-f", f"{folder}/{CONFIG_FILE}"], port) as proxy:
-            assert proxy.poll() is None
+        with running_haproxy(folder):
             made = Router(folder, "apps", team.situation)
             made.ask = lambda *words, **more: ask(port, *words, **more)
             made.wanted = lambda: (made.keep_routes(), made._wanted)[1]
