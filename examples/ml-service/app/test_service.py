@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import threading
+import time
 import unittest
 from pathlib import Path
 from typing import Any
@@ -36,6 +37,16 @@ class Served(unittest.TestCase):
         link.close()
         return reply.status, text
 
+    def metrics(self) -> str:
+        """Returns /metrics when no other request is in flight. A request is counted only after its response."""
+        deadline = time.monotonic() + 10
+        while True:
+            text = self.ask("GET", "/metrics")[1]
+            if "http_requests_in_flight 1\n" in text:
+                return text
+            self.assertLess(time.monotonic(), deadline, text)
+            time.sleep(0.01)
+
     def test_known_inputs_give_the_expected_results(self) -> None:
         for case in GOLDEN["cases"]:
             code, text = self.ask("POST", "/predict", case["input"])
@@ -54,13 +65,13 @@ class Served(unittest.TestCase):
         )
         for body in wrong:
             self.assertEqual(self.ask("POST", "/predict", body)[0], 400, body)
-        self.assertIn("http_request_errors_total 0", self.ask("GET", "/metrics")[1])
+        self.assertIn("http_request_errors_total 0", self.metrics())
 
     def test_requests_latency_and_errors_are_counted(self) -> None:
         self.ask("POST", "/predict", GOLDEN["cases"][0]["input"])
         self.service.model.weights = []
         self.assertEqual(self.ask("POST", "/predict", GOLDEN["cases"][0]["input"])[0], 500)
-        text = self.ask("GET", "/metrics")[1]
+        text = self.metrics()
         self.assertIn('http_requests_total{path="/predict",code="200"} 1', text)
         self.assertIn('http_request_duration_seconds_bucket{path="/predict",le="+Inf"} 2', text)
         self.assertIn('http_request_duration_seconds_count{path="/predict"} 2', text)
@@ -69,7 +80,7 @@ class Served(unittest.TestCase):
     def test_unknown_paths_create_no_time_series(self) -> None:
         for number in range(5):
             self.assertEqual(self.ask("GET", f"/wp-login-{number}.php")[0], 404)
-        self.assertIn('http_requests_total{path="other",code="404"} 5', self.ask("GET", "/metrics")[1])
+        self.assertIn('http_requests_total{path="other",code="404"} 5', self.metrics())
 
     def test_during_shutdown_the_service_is_not_ready_but_responds(self) -> None:
         self.assertEqual(self.ask("GET", "/readyz")[0], 200)
