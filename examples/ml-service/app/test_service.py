@@ -5,7 +5,6 @@ from __future__ import annotations
 import http.client
 import json
 import threading
-import time
 import unittest
 from pathlib import Path
 from typing import Any
@@ -22,30 +21,20 @@ class Served(unittest.TestCase):
         self.service = service.Service(("127.0.0.1", 0), service.Model(HERE / "model.json"))
         self.thread = threading.Thread(target=self.service.serve_forever, kwargs={"poll_interval": 0.01})
         self.thread.start()
+        # A request is counted after its response. On one connection, that is before the next request is read.
+        self.link = http.client.HTTPConnection("127.0.0.1", self.service.server_address[1], timeout=5)
 
     def tearDown(self) -> None:
+        self.link.close()
         self.service.shutdown()
         self.thread.join()
         self.service.server_close()
 
     def ask(self, method: str, path: str, body: Any = None) -> tuple[int, str]:
-        link = http.client.HTTPConnection("127.0.0.1", self.service.server_address[1], timeout=5)
         content = body if isinstance(body, bytes) else json.dumps(body).encode() if body is not None else None
-        link.request(method, path, content)
-        reply = link.getresponse()
-        text = reply.read().decode()
-        link.close()
-        return reply.status, text
-
-    def metrics(self) -> str:
-        """Returns /metrics when no other request is in flight. A request is counted only after its response."""
-        deadline = time.monotonic() + 10
-        while True:
-            text = self.ask("GET", "/metrics")[1]
-            if "http_requests_in_flight 1\n" in text:
-                return text
-            self.assertLess(time.monotonic(), deadline, text)
-            time.sleep(0.01)
+        self.link.request(method, path, content)
+        reply = self.link.getresponse()
+        return reply.status, reply.read().decode()
 
     def test_known_inputs_give_the_expected_results(self) -> None:
         for case in GOLDEN["cases"]:
@@ -65,13 +54,13 @@ class Served(unittest.TestCase):
         )
         for body in wrong:
             self.assertEqual(self.ask("POST", "/predict", body)[0], 400, body)
-        self.assertIn("http_request_errors_total 0", self.metrics())
+        self.assertIn("http_request_errors_total 0", self.ask("GET", "/metrics")[1])
 
     def test_requests_latency_and_errors_are_counted(self) -> None:
         self.ask("POST", "/predict", GOLDEN["cases"][0]["input"])
         self.service.model.weights = []
         self.assertEqual(self.ask("POST", "/predict", GOLDEN["cases"][0]["input"])[0], 500)
-        text = self.metrics()
+        text = self.ask("GET", "/metrics")[1]
         self.assertIn('http_requests_total{path="/predict",code="200"} 1', text)
         self.assertIn('http_request_duration_seconds_bucket{path="/predict",le="+Inf"} 2', text)
         self.assertIn('http_request_duration_seconds_count{path="/predict"} 2', text)
@@ -80,7 +69,7 @@ class Served(unittest.TestCase):
     def test_unknown_paths_create_no_time_series(self) -> None:
         for number in range(5):
             self.assertEqual(self.ask("GET", f"/wp-login-{number}.php")[0], 404)
-        self.assertIn('http_requests_total{path="other",code="404"} 5', self.metrics())
+        self.assertIn('http_requests_total{path="other",code="404"} 5', self.ask("GET", "/metrics")[1])
 
     def test_during_shutdown_the_service_is_not_ready_but_responds(self) -> None:
         self.assertEqual(self.ask("GET", "/readyz")[0], 200)
