@@ -26,6 +26,7 @@ from workbench import earlier_platform, init_one_server, mirror
 from workbench_site import Member
 from writers import API, CURL
 
+from mlops_infra.client.serving.masked_log import names_and_command
 from mlops_infra.client.serving.served_model import MODEL_PORT, SERVER_PACKAGES
 
 PACKAGES = ["torch", *SERVER_PACKAGES]
@@ -89,7 +90,7 @@ def release(ada: Member, number: int) -> Released:
 def bare_seconds(ada: Member) -> float:
     """Starts the replica's command once more in its container, where all is installed and compiled."""
     deployment = json.loads(ada.lab.kubectl("-n apps get deployment serve-timed -o json"))
-    command = deployment["spec"]["template"]["spec"]["containers"][0]["command"]
+    _, command = names_and_command(deployment["spec"]["template"]["spec"]["containers"][0])
     words = ["python3", "-c", BARE, *(word.replace(str(MODEL_PORT), "8099") for word in command)]
     at_rest(20)
     said = ada.lab.kubectl(f"-n apps exec deployment/serve-timed -c program -- {shlex.join(words)}")

@@ -24,6 +24,7 @@ SERVER = """
     text = open("weights").read()
     if text == "broken":
         raise ValueError(f"these weights are broken, says {os.environ['TOKEN']}")
+    print("logging in with", os.environ["TOKEN"], "and", os.environ["AWS_SECRET_ACCESS_KEY"])
     open("index.html", "w").write(text + open("/data/words").read())
     http.server.test(http.server.SimpleHTTPRequestHandler, port=8000, bind="127.0.0.1")
 """
@@ -71,6 +72,11 @@ def test_a_failed_start_shows_its_cause_and_its_whole_log(shop):
     said = release(shop, "broken", rc=1)
     assert "the first line" in said and "Its log says: ValueError: these weights are broken" in said, said
     assert "broken, says ***" in said and "s3cr3t" not in said, said
+
+
+def test_the_log_of_a_replica_has_no_secret(lab, shop):
+    assert "logging in with *** and ***" in lab.kubectl("-n apps logs deployment/serve-shop -c program")
+    assert "logging in with *** and ***" in shop("logs", "shop").stdout
 
 
 def test_a_replica_starts_without_mlflow(lab, shop):

@@ -1,8 +1,16 @@
 """Secrets in a program's output."""
 
+import base64
+import signal
+import subprocess
+import sys
+
 import pytest
 
+from mlops_infra.client.serving.masked_log import mask_log
+from mlops_infra.pod import masked_program, shipping
 from mlops_infra.pod.common.masking import masked
+from mlops_infra.pod.jobs.objects import programs
 
 SECRET = b"ss-hunter2-ss"
 
@@ -15,3 +23,59 @@ def test_a_secret_is_masked_wherever_a_buffer_ends(cut):
 
 def test_a_prompt_never_waits_and_the_end_is_not_lost():
     assert list(masked([b"pass", b"." * 4096 + b"ss-"], [SECRET])) == [b"pass", b"." * 4096, b"ss-"]
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Starts a command as a replica's container does."""
+    archive = tmp_path / shipping.KEY
+    archive.write_bytes(base64.b64decode(programs()["binaryData"][shipping.KEY]))
+    # A project may have a module with the name of one of Python's.
+    (tmp_path / "subprocess.py").write_text("raise ImportError")
+    variables = {"TOKEN": SECRET.decode(), "SHORT": "ab", "PYTHONPATH": str(tmp_path), "PATH": "/usr/bin:/bin"}
+
+    def started(*command):
+        container = {"command": command}
+        mask_log(container, ["TOKEN", "SHORT", "UNSET"])
+        words = [word.replace(shipping.ARCHIVE, str(archive)) for word in container["command"][1:]]
+        words = [word.replace("/cache", str(tmp_path)) for word in words]
+        return subprocess.Popen(
+            [sys.executable, *words], env=variables, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        )
+
+    return started
+
+
+@pytest.mark.parametrize(
+    ("script", "output", "code"),
+    [
+        ("echo $TOKEN $SHORT; printf $TOKEN >/dev/stderr; exit 3", b"*** ab\n***", 3),
+        ("seq 200000; kill -KILL $$", b"".join(b"%d\n" % number for number in range(1, 200001)), 137),
+        ("echo left; (while echo >&2; do sleep 0.1; done) & exit 1", b"left", 1),
+    ],
+    ids=["secret", "killed", "a process stays behind"],
+)
+def test_a_replica_ends_as_its_program_does_and_logs_all_but_the_secrets(start, script, output, code):
+    with start("sh", "-c", script) as replica:
+        assert (replica.stdout.read().strip(), replica.wait()) == (output.strip(), code)
+
+
+def test_the_program_of_a_replica_gets_sigterm(start):
+    with start("sh", "-c", "trap 'echo ending; exit 0' TERM; echo ready; while sleep 0.05; do :; done") as replica:
+        assert replica.stdout.readline() == b"ready\n"
+        replica.terminate()
+        assert (replica.stdout.read(), replica.wait()) == (b"ending\n", 0)
+
+
+def test_a_missing_program_is_named(start):
+    with start("uvicron") as replica:
+        assert replica.stdout.read() == b"mlops: uvicron cannot be started: No such file or directory\n"
+        assert replica.wait() == 127
+
+
+def test_the_termination_message_is_masked(tmp_path, monkeypatch):
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    message = tmp_path / "termination-log"
+    message.write_bytes(b"no login with " + SECRET)
+    assert masked_program.run(["false"], [SECRET], message) == 1
+    assert message.read_bytes() == b"no login with ***"

@@ -15,6 +15,7 @@ from mlops_infra.client.cli import attached
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs.runs import run_of
 from mlops_infra.client.serving import endpoint_keys, rollback
+from mlops_infra.client.serving.masked_log import names_and_command
 from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.names import ABOUT
@@ -458,6 +459,20 @@ def test_kept_keys_outlive_a_removal_and_a_first_version_that_fails(platform, cl
     assert (endpoint_objects(platform), client.key("shop", "app")) == (["secrets/serve-shop"], key)
     client.remove("shop")
     assert endpoint_objects(platform) == []
+
+
+def test_a_replica_masks_its_secrets_and_logins_unless_it_has_another_image(client, write, monkeypatch):
+    def program_of(options):
+        rollout = client.prepare_version(["python", "api.py"], SHOP, options, resume="").plan()
+        return rollout.serving["deployments"]["spec"]["template"]["spec"]["containers"][0]
+
+    write({"api.py": ""})
+    monkeypatch.setenv("DATABASE", "postgres://a:b@db")
+    options = Options(secrets=["DATABASE"], env={"SHOP_API_KEY": "k" * 20, "COLOUR": "dark-green"})
+    names, command = names_and_command(program_of(options))
+    assert {"DATABASE", "SHOP_API_KEY", "MLFLOW_TRACKING_PASSWORD", "AWS_SECRET_ACCESS_KEY"} <= set(names)
+    assert "COLOUR" not in names and command == ["python", "api.py"]
+    assert program_of(replace(options, image="debian"))["command"] == command
 
 
 def test_a_replica_gets_data_and_the_shared_folder(platform, client):

@@ -16,7 +16,9 @@ from stand_in_platform import SETTINGS
 from mlops_infra import __version__
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.serving import kept_options, renewal
+from mlops_infra.client.serving.masked_log import names_and_command
 from mlops_infra.client.serving.renewed_template import renewed_template
+from mlops_infra.pod import shipping
 from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
 from mlops_infra.pod.contract.order import Identity, Order
 from mlops_infra.pod.contract.programs_release import PROGRAMS, RELEASE, has_older_programs
@@ -64,7 +66,9 @@ def test_an_endpoint_keeps_all_but_its_programs(platform, client, serve, capsys,
     after = spec["containers"][0]
     assert all(after[key] == before[key] for key in ("image", "envFrom", "resources", "workingDir"))
     # Today's model server is in the archive, and gets the same description of its model.
-    assert after["command"] == (before["command"] if release == "0.3" else objects.model_server(before["command"][-1]))
+    masked, command = names_and_command(after)
+    assert command == (before["command"] if release == "0.3" else objects.model_server(before["command"][-1]))
+    assert "TOKEN" in masked and shipping.FOLDER in [mount["mountPath"] for mount in after["volumeMounts"]]
     assert all(variable in after["env"] for variable in before["env"]) and "livenessProbe" in after
     assert {mount["mountPath"] for mount in before["volumeMounts"]} <= {m["mountPath"] for m in after["volumeMounts"]}
     volumes = {volume["name"]: volume for volume in spec["volumes"]}
@@ -93,6 +97,22 @@ def test_only_a_model_that_had_lenient_conversions_has_them_after_renewals(platf
     assert lenient in variables(renewed(deployment))
     deployment["spec"]["template"]["metadata"]["labels"][PROGRAMS] = "0.6.0"
     assert lenient not in variables(renewed(deployment))
+
+
+def test_a_second_renewal_keeps_the_command_and_another_image_gets_no_python(platform, serve):
+    def program_after_renewal(template):
+        renewed = renewed_template(platform.session(), deployment | {"spec": {"template": template}}, print)
+        return renewed, renewed["spec"]["containers"][0]
+
+    deployment = serve("0.4")
+    template = deployment["spec"]["template"]
+    template["metadata"]["annotations"]["mlops/serves"] = "server"
+    template["spec"]["containers"][0]["command"] = ["server"]
+    renewed, program = program_after_renewal(template)
+    assert program["command"] != ["server"] and names_and_command(program)[1] == ["server"]
+    assert program_after_renewal(renewed)[1]["command"] == program["command"]
+    template["spec"]["containers"][0]["image"] = "own:1"
+    assert program_after_renewal(template)[1]["command"] == ["server"]
 
 
 def test_without_room_it_is_undone_unless_it_may_pause(platform, client, serve, monkeypatch, capsys):

@@ -17,6 +17,7 @@ from mlops_infra.client.base.run_options import EndpointOptions, Options, second
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.defaults import with_defaults
 from mlops_infra.client.project.env_files import read_env_files
+from mlops_infra.client.runs.credentials import with_credentials_tag
 from mlops_infra.client.runs.prepare import submission_of_tree
 from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.runs.schedules import find_schedule
@@ -276,7 +277,7 @@ class NewVersion:
 
     def _rollout(self, *, stored: str) -> Rollout:
         submission = self.submission
-        recipe = submission.recipe
+        recipe = with_credentials_tag(submission.session, submission.recipe)
         if recipe.weights:
             recipe = with_names(recipe, self.serving.name, _running(submission.session, self.serving.name))
         version = Version(

@@ -16,11 +16,13 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.gateway import CONFIG_FILE, LUA_FILE, Program
 from mlops_infra.client.serving.kept_options import Earlier
 from mlops_infra.client.serving.language_models import is_language_model
+from mlops_infra.client.serving.masked_log import mask_log, names_and_command
 from mlops_infra.client.serving.served_model import MODEL_PORT
 from mlops_infra.client.serving.serving_objects import Serving, Version, recording_of, rollout_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.guarantees import PERSON
+from mlops_infra.pod import shipping
 from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper
 from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS, STRICT_SINCE
 from mlops_infra.pod.contract.names import KEY_MAP
@@ -30,10 +32,11 @@ from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.sleep import sleep_after
 from mlops_infra.pod.jobs.folder_mounts import mounted_folders
 from mlops_infra.pod.jobs.objects import model_server, own_program
+from mlops_infra.pod.saving.withheld import secret_names
 from mlops_infra.pod.serving.switching import STORED, version_of
 from mlops_infra.pod.snapshots.restore import digest_of_file
 
-_OF_THE_VERSION = ("image", "command", "workingDir", "envFrom", "resources")
+_OF_THE_VERSION = ("image", "workingDir", "envFrom", "resources")
 """The fields of the program's container that stay."""
 _FIRST_PROGRAMS = "first-programs"
 """The volume with the model server of a version without a helper. Today's needs packages that such a version lacks."""
@@ -58,6 +61,7 @@ def renewed_template(session: Session, deployment: Json, say: Callable[[str], No
         server["command"] = model_server(server["command"][-1])
         if has_older_programs(old, than=STRICT_SINCE):
             _keep_lenient_inputs(server, version, say)
+    _keep_masked(old["spec"], spec["containers"][0], version)
     fetch = spec["initContainers"][0]
     if has_helper(old):
         old_fetch = old["spec"]["initContainers"][0]
@@ -154,11 +158,22 @@ def _program_of(template: Json, options: Json) -> Program:
 
 def _keep_program(old: Json, new: Json) -> None:
     new.update({key: old[key] for key in _OF_THE_VERSION})
+    _, new["command"] = names_and_command(old)
     # With another policy, the tag of a version without a digest might be pulled again.
     new["imagePullPolicy"] = old.get("imagePullPolicy", "IfNotPresent")
     new["env"] = _merged(new["env"], old["env"], "name")
     mounts = [mount for mount in old["volumeMounts"] if mount["name"] != "programs"]
     new["volumeMounts"] = _merged(mounts, new["volumeMounts"], "mountPath")
+
+
+def _keep_masked(old: Json, program: Json, version: Version) -> None:
+    """Masks the log of a program in the platform's image, also if its version has not done so."""
+    if program["image"] != old["initContainers"][0]["image"]:
+        return
+    names, _ = names_and_command(old["containers"][0])
+    mask_log(program, names or secret_names(version.recipe))
+    archive = {"name": "programs", "mountPath": shipping.FOLDER}
+    program["volumeMounts"] = _merged(program["volumeMounts"], [archive], "mountPath")
 
 
 def _keep_lenient_inputs(server: Json, version: Version, say: Callable[[str], None]) -> None:

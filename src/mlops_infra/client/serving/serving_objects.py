@@ -10,6 +10,7 @@ from mlops_infra.client.base.run_options import ENDPOINT_DEFAULTS
 from mlops_infra.client.serving import gateway
 from mlops_infra.client.serving.gateway import Program
 from mlops_infra.client.serving.healing import leave_lost_nodes_early, program_probes
+from mlops_infra.client.serving.masked_log import mask_log
 from mlops_infra.client.serving.watcher_object import watcher_of
 from mlops_infra.common.image_name import pull_policy
 from mlops_infra.common.json_types import Json
@@ -46,6 +47,7 @@ from mlops_infra.pod.jobs.objects import (
     site_variables,
 )
 from mlops_infra.pod.jobs.variables import refer_to_secret, stored_things_in
+from mlops_infra.pod.saving.withheld import secret_names
 from mlops_infra.pod.serving.replay_pages import EXAMPLE_FILE
 from mlops_infra.pod.serving.switching import NGINX, ROUTING, SCALE, STORED, VERSION
 
@@ -315,7 +317,10 @@ def _program(version: Version) -> Json:
     program |= program_probes(version.serving.start_timeout + version.serving.hang_timeout)
     program["workingDir"] = (CODE / recipe.folder).as_posix()
     program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)
-    protect_programs(program, needs_archive=version.serving.program == "model")
+    if not recipe.image:
+        # Another image may have no Python.
+        mask_log(program, secret_names(recipe))
+    protect_programs(program, needs_archive=version.serving.program == "model" or not recipe.image)
     program["volumeMounts"] += data_mounts(recipe)
     if recipe.needs:
         # Its environment has links into a cached one, which other versions share.

@@ -2,11 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+import os
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 MASK = b"***"
+_SHORTEST = 8
+"""A shorter value would be found in many texts by chance."""
 _SMALLEST_BUFFER = 512
 """A shorter piece ends where the program has ended it. It is shown whole, so that a prompt or a key never waits."""
+
+
+def secrets_among(names: Iterable[str], variables: Mapping[str, str]) -> dict[str, bytes]:
+    """Returns by name the values that are long enough to be searched for."""
+    found = {}
+    for name in sorted(names):
+        value = os.fsencode(variables.get(name, "").strip())
+        if len(value) >= _SHORTEST:
+            found[name] = value
+    return found
 
 
 def mask_secrets(text: bytes, secrets: Collection[bytes]) -> bytes:

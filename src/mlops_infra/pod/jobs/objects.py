@@ -84,7 +84,8 @@ def plural(kind: str) -> str:
 
 @cache
 def _programs() -> Programs:
-    names = ("agent", "endpoint_watcher", "fetch", "gateway_helper", "model_server", "notifier", "router", "starter")
+    names = ["agent", "endpoint_watcher", "fetch", "gateway_helper", "masked_program", "model_server"]
+    names += ["notifier", "router", "starter"]
     return Programs(*(f"mlops_infra.pod.{name}" for name in names))
 
 

@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import BinaryIO, NamedTuple
 
+from mlops_infra.pod.common.masking import secrets_among
 from mlops_infra.pod.contract.model_sources import names_in
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.run_login import PASSWORD, SECRET_KEY
@@ -19,8 +20,6 @@ from mlops_infra.pod.contract.secret_files import (
 )
 from mlops_infra.pod.snapshots.packs import digest_of
 
-_SHORTEST = 8
-"""A shorter value would be found in many files by chance."""
 _LONGEST_START = 8
 _READ_AT_ONCE = 2**22
 _LONGEST_KEY_TEXT = 1024
@@ -47,20 +46,23 @@ class Fingerprint(NamedTuple):
         return False
 
 
-def secret_values(recipe: Recipe, variables: Mapping[str, str]) -> dict[str, bytes]:
-    """Returns the user's secrets and credentials, and the logins that the platform gives to a run, by name."""
+def secret_names(recipe: Recipe) -> set[str]:
+    """Returns the variables with the user's secrets and credentials, and with the logins that the platform gives."""
     names = set(recipe.secrets) - set(recipe.tags.get(SETTINGS_TAG, "").split(","))
+    return names | _credentials(recipe).keys() | {PASSWORD, SECRET_KEY, "JUPYTER_TOKEN"}
+
+
+def _credentials(recipe: Recipe) -> dict[str, str]:
+    found = {}
     for name in recipe.tags.get(CREDENTIALS_TAG, "").split()[1:]:
         # The id of a run or a model looks random too, and results often have it.
         if NAME_OF_A_CREDENTIAL.search(name) or not names_in(recipe.env[name]):
-            names.add(name)
-            variables = {**variables, name: recipe.env[name]}
-    found = {}
-    for name in sorted(names | {PASSWORD, SECRET_KEY, "JUPYTER_TOKEN"}):
-        value = os.fsencode(variables.get(name, "").strip())
-        if len(value) >= _SHORTEST:
-            found[name] = value
+            found[name] = recipe.env[name]
     return found
+
+
+def secret_values(recipe: Recipe, variables: Mapping[str, str]) -> dict[str, bytes]:
+    return secrets_among(secret_names(recipe), {**variables, **_credentials(recipe)})
 
 
 def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:

@@ -1,0 +1,54 @@
+"""Runs the program of a replica, and keeps its secrets out of the container's log and termination message.
+
+The arguments are the names of the secret variables, joined by commas, and the command.
+It runs on the Python of the user's environment, which may be 3.8.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from threading import Thread
+
+from mlops_infra.pod.common.masking import mask_secrets, masked, secrets_among
+
+_TERMINATION_LOG = Path("/dev/termination-log")
+_LAST_OUTPUT = 2
+"""The seconds to wait for the end of the output, which a process that the program leaves behind may keep open."""
+
+
+def _copy_output(pipe: int, secrets: Collection[bytes]) -> None:
+    # Python aborts at its exit if another thread is writing to sys.stdout.
+    with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as log:
+        for text in masked(iter(lambda: os.read(pipe, 2**16), b""), secrets):
+            log.write(text)
+            log.flush()
+
+
+def run(command: list[str], secrets: Collection[bytes], termination_log: Path = _TERMINATION_LOG) -> int:
+    """Returns the program's exit code, as a shell gives it."""
+    reading, writing = os.pipe()
+    try:
+        # A container's program leads its session, and some signal their workers through its process group.
+        program = subprocess.Popen(command, stdout=writing, stderr=writing, start_new_session=True)
+    except OSError as error:
+        sys.stderr.write(f"mlops: {command[0]} cannot be started: {error.strerror}\n")
+        return 127 if isinstance(error, FileNotFoundError) else 126
+    os.close(writing)
+    signal.signal(signal.SIGTERM, lambda number, _: program.send_signal(number))
+    copying = Thread(target=_copy_output, args=(reading, secrets), daemon=True)
+    copying.start()
+    code = program.wait()
+    copying.join(_LAST_OUTPUT)
+    with suppress(OSError):
+        termination_log.write_bytes(mask_secrets(termination_log.read_bytes(), secrets))
+    return code if code >= 0 else 128 - code
+
+
+if __name__ == "__main__":
+    sys.exit(run(sys.argv[2:], secrets_among(sys.argv[1].split(","), os.environ).values()))
