@@ -23,6 +23,7 @@ from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
 from mlops_infra.pod.common.job import Job, StoppedError
 from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.masking import printed_forms
 from mlops_infra.pod.common.program import Program
 from mlops_infra.pod.common.run_error import DISK_REMEDY, MEMORY_REMEDY, RunError
 from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, IDLE_TAG, Tracking, keep_problem, tags_of
@@ -166,7 +167,7 @@ class Agent:
             keeping.restore(self.waiting, self.tracking)
             # Not the run's id: another training may write the same model.
             files += digest_of_files(CODE, keeping.restored_files)
-        secrets = secret_values(self.recipe, os.environ).values()
+        secrets = self._secrets_in_logs()
         release = Release(rollout, self.job, self.tracking, self.waiting, self.log, secrets=secrets)
         urls = [url for url in self.recipe.data.values() if not weights or url != weights.url]
         data = self.waiting.when_possible(lambda: {url: digest_of_data(url, os.environ) for url in urls})
@@ -259,13 +260,16 @@ class Agent:
         own = {name: value for name, value in values.items() if name not in self.recipe.env}
         return "\n".join([*lines, *(f"export {name}={shlex.quote(str(value))}" for name, value in own.items())])
 
+    def _secrets_in_logs(self) -> set[bytes]:
+        return printed_forms(secret_values(self.recipe, os.environ).values())
+
     def supervise(self, keeping: Keeping, script: str) -> int:
         """Starts the program, has what it writes saved, and returns its exit code."""
         program = self.program
         if self.recipe.image and SCHEDULE_TAG in self.recipe.tags:
             self.log.say(f"its image is {self.recipe.image}")
         keeping.prepare_saving(program)
-        program.start(script, self.log.add, secret_values(self.recipe, os.environ).values())
+        program.start(script, self.log.add, self._secrets_in_logs())
         while not program.started.wait(2):
             if self.job.stopping.is_set():
                 raise StoppedError

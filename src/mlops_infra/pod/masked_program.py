@@ -1,7 +1,6 @@
 """Runs the program of a replica, and keeps its secrets out of the container's log and termination message.
 
 The arguments are the names of the secret variables, joined by commas, and the command.
-It runs on the Python of the user's environment, which may be 3.8.
 """
 
 from __future__ import annotations
@@ -15,9 +14,10 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Thread
 
-from mlops_infra.pod.common.masking import mask_secrets, masked, secrets_among
+from mlops_infra.pod.common.masking import mask_secrets, masked, printed_forms, secrets_among
 
 _TERMINATION_LOG = Path("/dev/termination-log")
+_PASSED_ON = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 _LAST_OUTPUT = 2
 """The seconds to wait for the end of the output, which a process that the program leaves behind may keep open."""
 
@@ -40,7 +40,8 @@ def run(command: list[str], secrets: Collection[bytes], termination_log: Path = 
         sys.stderr.write(f"mlops: {command[0]} cannot be started: {error.strerror}\n")
         return 127 if isinstance(error, FileNotFoundError) else 126
     os.close(writing)
-    signal.signal(signal.SIGTERM, lambda number, _: program.send_signal(number))
+    for number in _PASSED_ON:
+        signal.signal(number, lambda received, _: program.send_signal(received))
     copying = Thread(target=_copy_output, args=(reading, secrets), daemon=True)
     copying.start()
     code = program.wait()
@@ -51,4 +52,5 @@ def run(command: list[str], secrets: Collection[bytes], termination_log: Path = 
 
 
 if __name__ == "__main__":
-    sys.exit(run(sys.argv[2:], secrets_among(sys.argv[1].split(","), os.environ).values()))
+    values = secrets_among(sys.argv[1].split(","), os.environ).values()
+    sys.exit(run(sys.argv[2:], printed_forms(values)))

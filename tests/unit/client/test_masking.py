@@ -1,6 +1,7 @@
 """Secrets in a program's output."""
 
 import base64
+import json
 import signal
 import subprocess
 import sys
@@ -9,7 +10,7 @@ import pytest
 
 from mlops_infra.client.serving.masked_log import mask_log
 from mlops_infra.pod import masked_program, shipping
-from mlops_infra.pod.common.masking import masked
+from mlops_infra.pod.common.masking import mask_secrets, masked, printed_forms
 from mlops_infra.pod.jobs.objects import programs
 
 SECRET = b"ss-hunter2-ss"
@@ -23,6 +24,12 @@ def test_a_secret_is_masked_wherever_a_buffer_ends(cut):
 
 def test_a_prompt_never_waits_and_the_end_is_not_lost():
     assert list(masked([b"pass", b"." * 4096 + b"ss-"], [SECRET])) == [b"pass", b"." * 4096, b"ss-"]
+
+
+@pytest.mark.parametrize("printed", [repr, json.dumps, lambda key: '"' + key.replace("\n", "\r\n") + '"'])
+def test_a_secret_of_several_lines_is_masked_as_it_is_printed(printed):
+    key = '{\n  "name": "\u00e4",\n  "private_key": "first\\nsecond"\n}'
+    assert mask_secrets(printed(key).encode(), printed_forms([key.encode()]))[1:-1] == b"***"
 
 
 @pytest.fixture
@@ -60,10 +67,11 @@ def test_a_replica_ends_as_its_program_does_and_logs_all_but_the_secrets(start, 
         assert (replica.stdout.read().strip(), replica.wait()) == (output.strip(), code)
 
 
-def test_the_program_of_a_replica_gets_sigterm(start):
-    with start("sh", "-c", "trap 'echo ending; exit 0' TERM; echo ready; while sleep 0.05; do :; done") as replica:
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGUSR1])
+def test_the_program_of_a_replica_gets_its_signals(start, number):
+    with start("sh", "-c", "trap 'echo ending; exit 0' TERM USR1; echo ready; while sleep 0.05; do :; done") as replica:
         assert replica.stdout.readline() == b"ready\n"
-        replica.terminate()
+        replica.send_signal(number)
         assert (replica.stdout.read(), replica.wait()) == (b"ending\n", 0)
 
 

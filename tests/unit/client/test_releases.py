@@ -21,9 +21,11 @@ from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.names import ABOUT
 from mlops_infra.pod.contract.programs_release import PROGRAMS
 from mlops_infra.pod.install.stored_environment import Base
+from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving import release, replicas
 from mlops_infra.pod.serving.counts import Counts
+from mlops_infra.pod.serving.switching import version_of
 
 SHOP = EndpointOptions(name="shop", port=8000)
 DEPLOYMENT = "deployments/serve-shop"
@@ -473,6 +475,23 @@ def test_a_replica_masks_its_secrets_and_logins_unless_it_has_another_image(clie
     assert {"DATABASE", "SHOP_API_KEY", "MLFLOW_TRACKING_PASSWORD", "AWS_SECRET_ACCESS_KEY"} <= set(names)
     assert "COLOUR" not in names and command == ["python", "api.py"]
     assert program_of(replace(options, image="debian"))["command"] == command
+
+
+def test_the_settings_of_an_env_file_stay_readable_also_with_keep(platform, client, write):
+    def planned(endpoint, options):
+        rollout = client.prepare_version(["python", "api.py"], endpoint, options, resume="").plan()
+        return rollout.serving["deployments"]
+
+    def masked_by(deployment):
+        names, _ = names_and_command(deployment["spec"]["template"]["spec"]["containers"][0])
+        return {"STAGE", "API_TOKEN"} & set(names)
+
+    write({"api.py": "", ".env": "STAGE=production\nAPI_TOKEN=0123456789"})
+    first = planned(SHOP, Options(env_files=[".env"]))
+    platform.kubernetes("POST", "deployments", first)
+    secret = objects.manifest("Secret", f"version-{version_of(first['spec']['template'])}")
+    platform.kubernetes("POST", "secrets", secret | {"stringData": {"STAGE": "production", "API_TOKEN": "0123456789"}})
+    assert masked_by(first) == masked_by(planned(replace(SHOP, keep=True), Options())) == {"API_TOKEN"}
 
 
 def test_a_replica_gets_data_and_the_shared_folder(platform, client):

@@ -108,10 +108,13 @@ def test_a_second_renewal_keeps_the_command_and_another_image_gets_no_python(pla
     template = deployment["spec"]["template"]
     template["metadata"]["annotations"]["mlops/serves"] = "server"
     template["spec"]["containers"][0]["command"] = ["server"]
+    template["metadata"]["annotations"]["mlops/options"] = json.dumps({"env": {"API_KEY": "k", "STAGE": "test"}})
     renewed, program = program_after_renewal(template)
+    assert {"API_KEY", "STAGE"} & set(names_and_command(program)[0]) == {"API_KEY"}
+    renewed["spec"]["initContainers"][0]["image"] = "uv:2-python3.12"
     assert program["command"] != ["server"] and names_and_command(program)[1] == ["server"]
     assert program_after_renewal(renewed)[1]["command"] == program["command"]
-    template["spec"]["containers"][0]["image"] = "own:1"
+    template["metadata"]["annotations"]["mlops/options"] = json.dumps({"image": "own:1"})
     assert program_after_renewal(template)[1]["command"] == ["server"]
 
 

@@ -6,7 +6,7 @@ import io
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -55,9 +55,10 @@ class EnvFiles:
         secrets = list(dict.fromkeys([*options.secrets, *sorted(self.secrets)]))
         return replace(options, env={**env, **self.variables}, secrets=secrets)
 
-    def tags(self) -> dict[str, str]:
-        """Returns the tag that names the ordinary settings, so that a result is not withheld for a model's name."""
+    def tags(self, earlier_settings: Iterable[str] = ()) -> dict[str, str]:
+        """Returns the tag that names the ordinary settings, so that a model's name is not masked or withheld."""
         settings = [name for name in sorted(self.secrets) if not is_credential(name, self.secrets[name])]
+        settings += [name for name in earlier_settings if name not in self.secrets]
         return {SETTINGS_TAG: ",".join(settings)} if settings else {}
 
     def paths_tag(self, root: Path) -> dict[str, str]:

@@ -227,8 +227,6 @@ def _with_model(  # noqa: PLR0917
 
 
 def _env_file_tags(kind: str, env_files: EnvFiles, root: Path) -> dict[str, str]:
-    if kind == "release":
-        return {}
     if kind == "notebook":
         return env_files.tags() | env_files.paths_tag(root)
     return env_files.tags()

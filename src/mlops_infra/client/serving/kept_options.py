@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import replace
 from functools import cached_property
 from typing import Any
@@ -17,6 +17,7 @@ from mlops_infra.client.project.env_files import is_credential
 from mlops_infra.client.runs.runs import find_run
 from mlops_infra.client.runs.submit import recipe_of
 from mlops_infra.client.serving.language_models import is_language_model
+from mlops_infra.client.serving.masked_log import names_and_command
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 from mlops_infra.client.serving.serving_objects import OPTIONS
 from mlops_infra.common.json_types import Json
@@ -113,6 +114,11 @@ class Earlier:
         of_team = read_values(self._session, TEAM_SECRETS) if names else {}
         secrets |= {name: of_team[name].value for name in names if name in of_team}
         return {name: value for name, value in secrets.items() if name not in given}
+
+    def settings_among(self, secrets: Iterable[str]) -> list[str]:
+        """Returns those that are known to be ordinary settings of an --env-file, which its log does not mask."""
+        masked, _ = names_and_command(self._template["spec"]["containers"][0])
+        return [name for name in secrets if masked and name not in masked]
 
     def credentials(self) -> dict[str, str]:
         """Returns the values of its --secret, and those of its --env that look like credentials."""

@@ -8,13 +8,14 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.jobs.objects import own_program
 
 _MODULE = "masked_program"
+_PYTHON_OF_THE_IMAGE = ("/usr/local/bin/python3", "-I", "-S")
+"""The Python on PATH is the user's, which may be of any age. Their PYTHONPATH and packages must stay out too."""
 
 
 def mask_log(program: Json, names: Iterable[str]) -> None:
-    """Masks the values of these variables. The container needs a Python, and the archive of our programs."""
-    python, *arguments = own_program(_MODULE, ",".join(sorted(names)))
-    # The user's PYTHONPATH and packages must not get into this interpreter.
-    program["command"] = [python, "-I", "-S", *arguments, *program["command"]]
+    """Masks the values of these variables. The container needs the platform's image, and our programs."""
+    _, *arguments = own_program(_MODULE, ",".join(sorted(names)))
+    program["command"] = [*_PYTHON_OF_THE_IMAGE, *arguments, *program["command"]]
 
 
 def names_and_command(program: Json) -> tuple[list[str], list[str]]:

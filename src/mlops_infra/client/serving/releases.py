@@ -112,6 +112,7 @@ class NewVersion:
         """Prepares a model, or the project's own server, and says which options that changes."""
         name, is_own = _host_name(endpoint.name, words), not (is_model(words) or is_language_model(words))
         running, kept_secrets = _running(session, name), {}
+        kept_settings: list[str] = []
         env_files = read_env_files(options, folder, say)
         if is_language_model(words) and not (running and endpoint.keep):
             endpoint = with_own_defaults(endpoint)
@@ -123,6 +124,7 @@ class NewVersion:
             earlier = Earlier(session, running)
             if endpoint.keep:
                 kept_secrets = earlier.secrets_for_keeping(options.secrets)
+                kept_settings = earlier.settings_among(kept_secrets)
                 endpoint, options = earlier.kept(endpoint, options, is_model=not is_own)
             if is_language_model(words) and len(words) == 1 and (for_engine := earlier.engine_words()):
                 say(f"the engine {'keeps' if endpoint.keep else 'no longer gets'} {shlex.join(for_engine)}")
@@ -145,27 +147,18 @@ class NewVersion:
             submission = Submission(session, recipe, say=say)
         elif is_language_model(words):
             submission = Submission(session, recipe, say=say, kept_secrets=kept_secrets)
-            files = model_files(session, words[0], submission.secret_values().get("HF_TOKEN", "").strip())
-            types = gpu_types(submission.nodes, None)
-            engine = engine_for(
-                files, words[1:], recipe, options, session.settings, types, submission.nodes, say, running
-            )
-            submission.recipe = engine.recipe
+            serving = _add_engine(submission, serving, words, options, running)
             warn_about_scaling(recipe, endpoint, say)
-            serving = replace(
-                serving, program="engine", port=ENGINE_PORT, health=HEALTH, usual_memory=engine.memory,
-                has_engine_metrics=engine.has_metrics, model_name=files.name, model_path=engine.path,
-            )  # fmt: skip
         else:
             submission = submission_of_tree(
                 session, recipe, options.packages, folder, say, as_of=options.as_of, env_files=env_files
             )
-            if endpoint.sticky is None and (library := _library_with_sessions(submission)):
-                say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
-                serving = replace(serving, is_sticky=True)
+            if endpoint.sticky is None:
+                serving = _sticky_if_needed(serving, submission)
         submission.kept_secrets = kept_secrets
         submission.locks = {**submission.locks, **checks}
-        submission.recipe = replace(submission.recipe, tags=submission.recipe.tags | {ENDPOINT_TAG: name})
+        tags = submission.recipe.tags | env_files.tags(kept_settings) | {ENDPOINT_TAG: name}
+        submission.recipe = replace(submission.recipe, tags=tags)
         return cls(submission, replace(serving, replaces=serving.replaces and running is not None))
 
     def plan(self) -> Rollout:
@@ -339,6 +332,30 @@ def _running(session: Session, name: str) -> Json | None:
     if found and ENDPOINT not in found["metadata"].get("labels", {}):
         raise InfraError(f"The Deployment serve-{name} was not created by `mlops`", remedy="Choose another --name.")
     return found
+
+
+def _add_engine(
+    submission: Submission, serving: Serving, words: Sequence[str], options: Options, running: Json | None
+) -> Serving:
+    """Gives the submission the recipe of a language model's engine, and returns how that is served."""
+    session, nodes = submission.session, submission.nodes
+    files = model_files(session, words[0], submission.secret_values().get("HF_TOKEN", "").strip())
+    types = gpu_types(nodes, None)
+    engine = engine_for(
+        files, words[1:], submission.recipe, options, session.settings, types, nodes, submission.say, running
+    )
+    submission.recipe = engine.recipe
+    return replace(
+        serving, program="engine", port=ENGINE_PORT, health=HEALTH, usual_memory=engine.memory,
+        has_engine_metrics=engine.has_metrics, model_name=files.name, model_path=engine.path,
+    )  # fmt: skip
+
+
+def _sticky_if_needed(serving: Serving, submission: Submission) -> Serving:
+    if library := _library_with_sessions(submission):
+        submission.say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
+        return replace(serving, is_sticky=True)
+    return serving
 
 
 def _library_with_sessions(submission: Submission) -> str:

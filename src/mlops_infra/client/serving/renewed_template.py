@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from mlops_infra.client.base.run_options import ENDPOINT_DEFAULTS, EndpointOptions, Options, seconds_of
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.credentials import with_credentials_tag
 from mlops_infra.client.serving.gateway import CONFIG_FILE, LUA_FILE, Program
 from mlops_infra.client.serving.kept_options import Earlier
 from mlops_infra.client.serving.language_models import is_language_model
@@ -61,7 +63,9 @@ def renewed_template(session: Session, deployment: Json, say: Callable[[str], No
         server["command"] = model_server(server["command"][-1])
         if has_older_programs(old, than=STRICT_SINCE):
             _keep_lenient_inputs(server, version, say)
-    _keep_masked(old["spec"], spec["containers"][0], version)
+    if names := _masked_names(session, old["spec"]["containers"][0], version):
+        mask_log(spec["containers"][0], names)
+        _mount_archive(spec["containers"][0])
     fetch = spec["initContainers"][0]
     if has_helper(old):
         old_fetch = old["spec"]["initContainers"][0]
@@ -166,12 +170,17 @@ def _keep_program(old: Json, new: Json) -> None:
     new["volumeMounts"] = _merged(mounts, new["volumeMounts"], "mountPath")
 
 
-def _keep_masked(old: Json, program: Json, version: Version) -> None:
-    """Masks the log of a program in the platform's image, also if its version has not done so."""
-    if program["image"] != old["initContainers"][0]["image"]:
-        return
-    names, _ = names_and_command(old["containers"][0])
-    mask_log(program, names or secret_names(version.recipe))
+def _masked_names(session: Session, old: Json, version: Version) -> Collection[str]:
+    """Returns the variables that a program's log masks from now on. With another image there are none."""
+    serving = version.serving
+    names, _ = names_and_command(old)
+    if names or serving.options.get("image") or serving.program == "engine":
+        return names
+    recipe = replace(version.recipe, env=serving.options.get("env", {}))
+    return secret_names(with_credentials_tag(session, recipe))
+
+
+def _mount_archive(program: Json) -> None:
     archive = {"name": "programs", "mountPath": shipping.FOLDER}
     program["volumeMounts"] = _merged(program["volumeMounts"], [archive], "mountPath")
 

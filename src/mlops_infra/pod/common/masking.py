@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
@@ -20,6 +21,14 @@ def secrets_among(names: Iterable[str], variables: Mapping[str, str]) -> dict[st
         if len(value) >= _SHORTEST:
             found[name] = value
     return found
+
+
+def printed_forms(secrets: Iterable[bytes]) -> set[bytes]:
+    """Returns each value also as Python and JSON escape it, and as a terminal ends its lines."""
+    forms: set[str] = set()
+    for text in map(os.fsdecode, secrets):
+        forms |= {text, repr(text)[1:-1], json.dumps(text)[1:-1], text.replace("\n", "\r\n")}
+    return set(map(os.fsencode, forms))
 
 
 def mask_secrets(text: bytes, secrets: Collection[bytes]) -> bytes:
