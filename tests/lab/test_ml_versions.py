@@ -10,6 +10,8 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(1800),
     pytest.mark.covers(
+        "client/serving/masked_log.py",
+        "pod/masked_program.py",
         "client/serving/identity.py",
         "client/serving/rollback.py",
         "pod/fetch.py",

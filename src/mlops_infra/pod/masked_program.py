@@ -15,6 +15,7 @@ from pathlib import Path
 from threading import Thread
 
 from mlops_infra.pod.common.masking import mask_secrets, masked, printed_forms, secrets_among
+from mlops_infra.pod.common.text import say
 
 _TERMINATION_LOG = Path("/dev/termination-log")
 _PASSED_ON = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
@@ -37,7 +38,7 @@ def run(command: list[str], secrets: Collection[bytes], termination_log: Path = 
         # A container's program leads its session, and some signal their workers through its process group.
         program = subprocess.Popen(command, stdout=writing, stderr=writing, start_new_session=True)
     except OSError as error:
-        sys.stderr.write(f"mlops: {command[0]} cannot be started: {error.strerror}\n")
+        say(f"{command[0]} cannot be started: {error.strerror}")
         return 127 if isinstance(error, FileNotFoundError) else 126
     os.close(writing)
     for number in _PASSED_ON:
