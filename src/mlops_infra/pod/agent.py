@@ -269,7 +269,7 @@ class Agent:
         if self.recipe.image and SCHEDULE_TAG in self.recipe.tags:
             self.log.say(f"its image is {self.recipe.image}")
         keeping.prepare_saving(program)
-        program.start(script, self.log.add, self._secrets_in_logs())
+        program.start(script, self.log.add, self._secrets_in_logs(), is_interactive=self.input is not None)
         while not program.started.wait(2):
             if self.job.stopping.is_set():
                 raise StoppedError

@@ -5,6 +5,7 @@ import json
 import signal
 import subprocess
 import sys
+from pprint import pformat
 
 import pytest
 
@@ -22,14 +23,41 @@ def test_a_secret_is_masked_wherever_a_buffer_ends(cut):
     assert b"".join(masked(pieces, [SECRET, SECRET + b"-more"])) == b"s" * 4096 + b"***\n***\n"
 
 
+def test_a_secret_that_is_written_byte_by_byte_is_masked():
+    assert b"".join(masked((bytes([byte]) for byte in b"is " + SECRET + b", yes"), [SECRET])) == b"is ***, yes"
+
+
 def test_a_prompt_never_waits_and_the_end_is_not_lost():
-    assert list(masked([b"pass", b"." * 4096 + b"ss-"], [SECRET])) == [b"pass", b"." * 4096, b"ss-"]
+    pieces = masked([b"pass", b"." * 4096 + b"ss-"], [SECRET], is_interactive=True)
+    assert list(pieces) == [b"pass", b"." * 4096, b"ss-"]
 
 
-@pytest.mark.parametrize("printed", [repr, json.dumps, lambda key: '"' + key.replace("\n", "\r\n") + '"'])
-def test_a_secret_of_several_lines_is_masked_as_it_is_printed(printed):
-    key = '{\n  "name": "\u00e4",\n  "private_key": "first\\nsecond"\n}'
-    assert mask_secrets(printed(key).encode(), printed_forms([key.encode()]))[1:-1] == b"***"
+PRINTED = {
+    "repr": repr,
+    "bytes": lambda key: repr(key.encode()),
+    "JSON": json.dumps,
+    "JSON in UTF-8": lambda key: json.dumps(key, ensure_ascii=False),
+    "JSON in a dictionary": lambda key: repr({"all": json.dumps({"key": key, "other": "'"})}),
+    "JSON in JSON": lambda key: json.dumps(json.dumps({"key": key})),
+    "pprint": lambda key: pformat({"key": key}, width=60),
+    "a terminal": lambda key: key.replace("\n", "\r\n"),
+}
+
+
+@pytest.mark.parametrize("printed", PRINTED)
+@pytest.mark.parametrize(
+    "key",
+    [
+        "-----BEGIN-----\n" + "hunter2" * 9 + "\n" + "0" * 50 + "hunter2\n-----END-----",
+        '{\n  "name": "\u00e4",\n  "private_key": "hunter2\\nhunter2"\n}',
+        "p\"a's\\w\u00f6rd-hunter2",
+        "it's hunter2",
+    ],
+    ids=["PEM", "JSON", "quotes", "apostrophe"],
+)
+def test_a_secret_is_masked_however_python_prints_it(key, printed):
+    text = PRINTED[printed](key).encode()
+    assert b"hunter2" in text and b"hunter2" not in mask_secrets(text, printed_forms([key.encode()]))
 
 
 @pytest.fixture

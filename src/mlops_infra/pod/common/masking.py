@@ -10,7 +10,7 @@ MASK = b"***"
 _SHORTEST = 8
 """A shorter value would be found in many texts by chance."""
 _SMALLEST_BUFFER = 512
-"""A shorter piece ends where the program has ended it. It is shown whole, so that a prompt or a key never waits."""
+"""A shorter piece ends where the program has ended it."""
 
 
 def secrets_among(names: Iterable[str], variables: Mapping[str, str]) -> dict[str, bytes]:
@@ -24,11 +24,22 @@ def secrets_among(names: Iterable[str], variables: Mapping[str, str]) -> dict[st
 
 
 def printed_forms(secrets: Iterable[bytes]) -> set[bytes]:
-    """Returns each value also as Python and JSON escape it, and as a terminal ends its lines."""
-    forms: set[str] = set()
-    for text in map(os.fsdecode, secrets):
-        forms |= {text, repr(text)[1:-1], json.dumps(text)[1:-1], text.replace("\n", "\r\n")}
-    return set(map(os.fsencode, forms))
+    """Returns each value and each of its lines, also escaped once and twice, as JSON in a structured log is."""
+    forms = set()
+    for secret in secrets:
+        lines = [line.strip() for line in secret.splitlines()]
+        forms |= {secret, *(line for line in lines if len(line) >= _SHORTEST)}
+    for _ in range(2):
+        forms |= {escaped for form in forms for escaped in _escaped_forms(form)}
+    return forms
+
+
+def _escaped_forms(value: bytes) -> Iterator[bytes]:
+    text = os.fsdecode(value)
+    # Python escapes an apostrophe only in a text that also has a double quote.
+    of_python = (repr(text)[1:-1], repr(f'"{text}')[2:-1], repr(value)[2:-1])
+    of_json = (json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1])
+    return map(os.fsencode, (*of_python, *of_json))
 
 
 def mask_secrets(text: bytes, secrets: Collection[bytes]) -> bytes:
@@ -37,13 +48,16 @@ def mask_secrets(text: bytes, secrets: Collection[bytes]) -> bytes:
     return text
 
 
-def masked(pieces: Iterable[bytes], secrets: Collection[bytes]) -> Iterator[bytes]:
-    """Yields the output without the secrets, also where a full buffer has cut one in two."""
+def masked(pieces: Iterable[bytes], secrets: Collection[bytes], *, is_interactive: bool = False) -> Iterator[bytes]:
+    """Yields the output without the secrets. An end that may begin one waits for the next piece.
+
+    In interactive output only the end of a full buffer waits, and never a prompt or the echo of a key.
+    """
     held = b""
     for piece in pieces:
         text = mask_secrets(held + piece, secrets)
         end = len(text)
-        if held or len(piece) >= _SMALLEST_BUFFER:
+        if not is_interactive or held or len(piece) >= _SMALLEST_BUFFER:
             end = min((_start_of_cut(secret, text) for secret in secrets), default=end)
         held = text[end:]
         if end:

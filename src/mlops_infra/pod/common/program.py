@@ -102,13 +102,20 @@ class Program:
         self._alive = os.open(control / "next", os.O_RDWR | os.O_NONBLOCK)
         (control / "next").rename(control / "alive")
 
-    def start(self, script: str, show: Callable[[bytes], None], secrets: Collection[bytes] = ()) -> None:
+    def start(
+        self,
+        script: str,
+        show: Callable[[bytes], None],
+        secrets: Collection[bytes] = (),
+        *,
+        is_interactive: bool = False,
+    ) -> None:
         """Lets the program start after this script. `show` gets its output, without the secrets."""
 
         def copy_output() -> None:
             with (self._control / "output").open("rb", buffering=0) as pipe:
                 self.started.set()
-                for text in masked(iter(lambda: pipe.read(2**16), b""), secrets):
+                for text in masked(iter(lambda: pipe.read(2**16), b""), secrets, is_interactive=is_interactive):
                     show(text)
             self.ended.set()
 
