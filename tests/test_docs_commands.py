@@ -114,10 +114,10 @@ def mistake(line: str) -> str:
 
 
 def written() -> list[Path]:
-    files = (p for folder in FOLDERS for p in (ROOT / folder).rglob("*") if p.is_file())
-    return sorted(
-        [*(p for p in files if "__pycache__" not in p.parts and p.suffix != ".png"), *(ROOT / page for page in PAGES)]
-    )
+    # A demo leaves its state among the examples.
+    generated = {"__pycache__", ".mlops-infra"}
+    files = (p for folder in FOLDERS for p in (ROOT / folder).rglob("*") if p.is_file() and p.suffix != ".png")
+    return sorted([*(p for p in files if generated.isdisjoint(p.parts)), *(ROOT / page for page in PAGES)])
 
 
 def test_every_command_line_that_is_recommended_exists() -> None:
