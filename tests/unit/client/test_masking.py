@@ -32,6 +32,12 @@ def test_a_prompt_never_waits_and_the_end_is_not_lost():
     assert list(pieces) == [b"pass", b"." * 4096, b"ss-"]
 
 
+@pytest.mark.parametrize("printed", [repr, json.dumps, lambda key: '"' + key.replace("\n", "\r\n") + '"'])
+@pytest.mark.parametrize("key", ['{\n  "name": "\u00e4",\n  "private_key": "first\\nsecond"\n}', "ada\nhunter2"])
+def test_a_secret_of_several_lines_is_masked_whole(key, printed):
+    assert mask_secrets(printed(key).encode(), printed_forms([key.encode()]))[1:-1] == b"***"
+
+
 PRINTED = {
     "repr": repr,
     "bytes": lambda key: repr(key.encode()),

@@ -28,7 +28,8 @@ def printed_forms(secrets: Iterable[bytes]) -> set[bytes]:
     forms = set()
     for secret in secrets:
         lines = [line.strip() for line in secret.splitlines()]
-        forms |= {secret, *(line for line in lines if len(line) >= _SHORTEST)}
+        on_a_terminal = secret.replace(b"\n", b"\r\n")
+        forms |= {secret, on_a_terminal, *(line for line in lines if len(line) >= _SHORTEST)}
     for _ in range(2):
         forms |= {escaped for form in forms for escaped in _escaped_forms(form)}
     return forms
