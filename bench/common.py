@@ -20,7 +20,7 @@ sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests", "te
 
 __all__ = ["RELEASE", "Run", "at_rest", "interleaved", "machine", "median", "processors", "run", "table"]
 
-RELEASE = "2ac697d4"
+RELEASE = "9b488275"
 """The latest release, which is measured beside today's code."""
 
 

@@ -15,42 +15,8 @@ from released.surface import surface
 RELEASES = sorted((Path(__file__).parent / "released").glob("*.txt"))
 ARRIVES = "a running platform gets the new default with its next `up`"
 STAYS = "a running platform keeps it, and only a new one gets the new default"
-CHANGED = {
-    "default backup.schedule.enabled false": ARRIVES,
-    "default backup.volumes.enabled false": ARRIVES,
-    "default kubelet.protect_platform false": ARRIVES,
-    "default monitoring.grafana.volume null": ARRIVES,
-    "default security.firewall false": ARRIVES,
-    "default containerd.max_open_files null": STAYS,
-    'default ingress.controller "nginx"': STAYS,
-    'default logging.store "none"': STAYS,
-    "default ml.fair_between_people false": STAYS,
-    "default ml.idle_gpus null": STAYS,
-    "default ml.quotas_count_artifacts false": STAYS,
-    "default monitoring.replicas 1": STAYS,
-    'default network.backend "vxlan"': STAYS,
-    "default security.encrypt_secrets false": STAYS,
-    'default versions.alertmanager "0.28.1"': STAYS,
-    'default versions.cloudnative_pg "1.30.2"': STAYS,
-    'default versions.containerd "1.7.27"': STAYS,
-    'default versions.distribution "3.1.2"': STAYS,
-    'default versions.flannel "0.26.7"': STAYS,
-    'default versions.fluentd "1.18"': STAYS,
-    'default versions.grafana "11.2.0"': STAYS,
-    'default versions.kube_state_metrics "2.13.0"': STAYS,
-    'default versions.kubernetes "1.31.4"': STAYS,
-    'default versions.local_path "0.0.30"': STAYS,
-    'default versions.metallb "0.14.8"': STAYS,
-    'default versions.metrics_server "0.7.2"': STAYS,
-    'default versions.node_exporter "1.9.0"': STAYS,
-    'default versions.prometheus "2.53.3"': STAYS,
-    'default versions.traefik "3.7.13"': STAYS,
-    "python core:Operation.standing": "it was a deprecated name of `status`",
-    "python core:OperationStatus.underway": "it was a deprecated name of `in_progress`",
-    "python core:Step.knocks": "it was a deprecated name of `needs_new_connection`",
-    "python testing.platform:FakeWire.look_script": "it was a deprecated name of `observe_script`",
-    "python testing.platform:FakeWire.read_look": "it was a deprecated name of `read_observation`",
-}
+CHANGED = {}
+"""The lines of the list that are no longer true, each with its reason."""
 
 
 @pytest.fixture(scope="module")

@@ -11,9 +11,10 @@ from functools import partial
 import pytest
 from earlier_release import earlier_release
 from failure_site import configure, vault
-from ml_site import HOSTS, LB, ml_platform, up
+from ml_site import BRIDGE, HOSTS, LB, ml_platform, up
 from platform_lab import PlatformLab, wait_for
 from run_programs import cue, pod_of, started
+from webhook import PORT, Webhook
 from workbench_site import ONE_REPLICA, Member
 
 pytestmark = [
@@ -29,8 +30,8 @@ pytestmark = [
     ),
 ]
 
-LATEST = "0.5.0"
-RELEASES = {LATEST: "2ac697d4", "0.4.0": "3498d24c"}
+LATEST = "0.6.0"
+RELEASES = {LATEST: "9b488275", "0.5.0": "2ac697d4", "0.4.0": "3498d24c"}
 SETTINGS = {
     "hosts": {"masters": [{**HOSTS["masters"][0], "taints": []}], "workers": None},
     "ml": {"registry": False},
@@ -55,6 +56,8 @@ class Work:
     key: str
     saved_run: str
     bundle: str
+    dump: str
+    settings: dict
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -83,16 +86,22 @@ def work(version, earlier):
     old.write("version", "the first version")
     old("run", "--every=* * * * *", "--name=nightly", *SHELL, 'echo "it is $(cat version)"')
     training = started(old, *SHELL, TRAINING)
-    old("serve", *ONE_REPLICA, "--port=8000", "--canary=1s", "--", "python", "-m", "http.server")
+    recording = ["--record"] if version == LATEST else []
+    old("serve", *ONE_REPLICA, *recording, "--port=8000", "--canary=1s", "--", "python", "-m", "http.server")
     key = old("key", "shop").stdout.strip()
     assert next_scheduled_run(old, after=datetime.fromtimestamp(0, UTC))["state"] == "finished"
     old.write("version", "never sent")
     saved_run = old.json("run", *SHELL, "echo saved >outputs/result")["id"]
     bundle = ""
+    dump = ""
     if version == LATEST:
+        old.shell("echo of-the-team | mlops secret set DB_TOKEN")
+        old.shell(f"echo http://{BRIDGE}:{PORT}/chat | mlops webhook set slack")
+        assert old.call("shop", "/version?before-the-upgrade", key=key)[0] == 200
+        dump = earlier.json("ml", "dump")["dumps"][0]["name"]
         earlier.json("backup", "volumes", timeout=900)
         bundle = earlier.json("backup", "etcd")["bundle"]
-    return Work(old, training, pod_of(earlier, training), key, saved_run, bundle)
+    return Work(old, training, pod_of(earlier, training), key, saved_run, bundle, dump, earlier.json("config", "show"))
 
 
 @pytest.fixture(scope="module")
@@ -126,6 +135,25 @@ def test_all_three_are_listed_and_the_endpoint_takes_its_key(ada, work, end_of_u
     assert ada("key", "shop").stdout.strip() == work.key
     assert ada.call("shop", "/version", key=work.key) == (200, "the first version")
     assert ada.call("shop", "/version", key="wrong")[0] == 401
+
+
+def test_the_applied_values_stay(ada, work):
+    today = ada.lab.json("config", "show")
+    assert today["versions"].items() >= work.settings["versions"].items()
+    assert today["network"]["backend"] == work.settings["network"]["backend"]
+
+
+def test_the_secret_the_webhook_and_the_records_stay(version, ada, tmp_path):
+    if version != LATEST:
+        pytest.skip("the earlier releases have none")
+    ada("run", "--secret=DB_TOKEN", *SHELL, 'test "$DB_TOKEN" = of-the-team')
+    ada("run", "--data=s3://datasets/records/shop:/records", *SHELL, "grep -rq before-the-upgrade /records")
+    receiver = Webhook.start(tmp_path / "got", ada.lab.environment, BRIDGE)
+    try:
+        wait_for(lambda: ada("webhook", "test", "slack", rc=None).returncode == 0, 60, 2)
+    finally:
+        receiver.stop()
+    assert receiver.kept.read_text().startswith("/chat ")
 
 
 def test_the_training_finishes_in_its_pod_and_its_results_can_be_pulled_and_resumed(ada, work):
@@ -165,6 +193,16 @@ def test_both_are_renewed_and_removed(ada, work):
 def test_the_earlier_release_does_not_bring_its_programs_back(earlier, ada):
     refused = earlier.run("--lab", "up", "--yes", "--no-smoke")
     assert refused.returncode and "upgrade mlops-infra" in refused.stdout + refused.stderr
+
+
+def test_the_earlier_dump_brings_the_database_back(ada, work):
+    if not work.dump:
+        pytest.skip("only the latest release has made a dump")
+    later = ada.json("run", *SHELL, "true")["id"]
+    ada.lab.json("ml", "restore", "--database", work.dump, "--yes", timeout=1500)
+    assert ada.tracked(work.saved_run)["info"]["status"] == "FINISHED"
+    with pytest.raises(KeyError):
+        ada.tracked(later)
 
 
 def test_the_earlier_backup_brings_all_back_to_a_bare_server(ada, work):

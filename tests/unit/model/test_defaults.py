@@ -159,7 +159,7 @@ def test_what_config_show_prints_is_the_same_platform_on_new_hosts():
 
 
 def test_the_earlier_values_are_the_defaults_of_release_0_5(root):
-    lines = (line.split(" ", 2) for line in (root / "tests/released/2ac697d4.txt").read_text().splitlines())
+    lines = (line.split(" ", 2) for line in (root / "tests/stored/2ac697d4/defaults.txt").read_text().splitlines())
     released = {words[1]: words[2] for words in lines if words[0] == "default"}
     arriving = {one.key for one in ARRIVING}
     compared = {key: json.dumps(value) for key, value in EARLIER.items() if key in released.keys() - arriving}
