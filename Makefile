@@ -10,9 +10,9 @@ export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-PYTHON ?= $(shell for p in python3.14 python3.15 python3; do \
-	command -v $$p >/dev/null && $$p -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null && echo $$p && break; done)
-NEED_PYTHON = [ -n "$(PYTHON)" ] || { echo "Python 3.14 or newer is needed. With uv: uv python install 3.14" >&2; exit 1; }
+PYTHON ?= $(shell for p in python3.15 python3; do \
+	command -v $$p >/dev/null && $$p -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null && echo $$p && break; done)
+NEED_PYTHON = [ -n "$(PYTHON)" ] || { echo "Python 3.15 or newer is needed. With uv: uv python install 3.15" >&2; exit 1; }
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mlops-infra
 # An editable installation belongs to one checkout and one pyproject.toml.
 STAMP := $(shell { cat pyproject.toml; pwd; } | cksum | cut -d' ' -f1)

@@ -26,7 +26,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 CHECKOUT = Path(__file__).resolve().parent.parent.parent
-OLDEST_PYTHON = (3, 14)
+OLDEST_PYTHON = (3, 15)
 SUBDOMAINS = ("mlflow", "s3", "registry", "mlops-infra-smoke")
 MARK = "# added by prove.py of mlops-infra"
 SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
@@ -137,8 +137,8 @@ def check_machine(options: argparse.Namespace) -> None:
     """Raises ProofError for what this script cannot work with. The tool's preflight checks the rest."""
     if sys.version_info < OLDEST_PYTHON:
         raise ProofError(
-            f"mlops-infra needs Python 3.14 or newer, and this is {platform.python_version()}. Install uv "
-            f"(https://docs.astral.sh/uv/), then run: uv run --no-project --python 3.14 {shlex.quote(sys.argv[0])}"
+            f"mlops-infra needs Python 3.15 or newer, and this is {platform.python_version()}. Install uv "
+            f"(https://docs.astral.sh/uv/), then run: uv run --no-project --python 3.15 {shlex.quote(sys.argv[0])}"
         )
     if sys.platform != "linux" or platform.freedesktop_os_release()["ID"] not in ("debian", "ubuntu"):
         raise ProofError("This machine runs neither Ubuntu nor Debian.")

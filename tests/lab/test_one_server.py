@@ -118,7 +118,7 @@ def fill_mirror(lab, extra):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     packages = (*project["dependencies"], *project["optional-dependencies"]["s3"])
     build_shared_mirror(lab.config, *extra)
-    shown(*PROGRAM, "mirror", "add", "--python=3.14", *(f"--package={one}" for one in packages), env=lab.environment)
+    shown(*PROGRAM, "mirror", "add", "--python=3.15", *(f"--package={one}" for one in packages), env=lab.environment)
     shown(*PROGRAM, "mirror", "add", "--package=six", f"--project={PROJECT}", env=lab.environment)
 
 
@@ -275,7 +275,7 @@ def test_the_commands_of_the_first_tutorial(server):
         return {section: document[section] for section in ("versions", "hosts", "ingress", "ml", "workbench")}
 
     install, init, *administration, look, train, pull, page = indented_commands(TUTORIAL)
-    assert install == "uv tool install --python 3.14 ."
+    assert install == "uv tool install --python 3.15 ."
     server.as_user("rm -rf empty project mlops-proof/ada.kubeconfig*; mkdir empty project")
     run_in("empty", init)
     assert platform_in("empty") == platform_in("mlops-proof")

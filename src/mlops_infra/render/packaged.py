@@ -8,7 +8,7 @@ from mlops_infra.errors import InfraError
 
 __all__ = ["REINSTALL", "packaged_path"]
 
-REINSTALL = "Install it again from its checkout or wheel: uv tool install --reinstall --python 3.14 PATH"
+REINSTALL = "Install it again from its checkout or wheel: uv tool install --reinstall --python 3.15 PATH"
 _PACKAGE = Path(__file__).resolve().parents[1]
 
 

@@ -21,7 +21,7 @@ from mlops_infra.client.own_wheel import REQUIREMENTS, write_client_wheel
 
 SOURCE = Path(mlops_infra.__file__).parents[1]
 PROJECT = tomllib.loads((SOURCE.parent / "pyproject.toml").read_text())["project"]
-PYTHONS = {"client": ("3.11", "3.12", "3.13", "3.14", "3.15"), "whole tool": ("3.14", "3.15")}
+PYTHONS = {"client": ("3.11", "3.12", "3.13", "3.14", "3.15"), "whole tool": ("3.15",)}
 LAPTOPS = (
     "x86_64-manylinux_2_28",
     "aarch64-manylinux_2_28",

@@ -80,7 +80,7 @@ class S3CopyStore:
             raise InfraError(
                 "copies to S3 need boto3, which is not installed",
                 cause="It is an optional dependency.",
-                remedy="In the checkout, run: uv tool install --reinstall --python 3.14 '.[s3]'",
+                remedy="In the checkout, run: uv tool install --reinstall --python 3.15 '.[s3]'",
             ) from error
         place = self._place
         client = boto3.client(

@@ -74,7 +74,7 @@ def prepare_destination(entry: Mapping[str, Any], config: Path) -> list[str]:
         ]
     steps = [f"Set {' and '.join(key['env'] for key in _S3_KEYS.values())} in the environment before `up`."]
     if not find_spec("boto3"):
-        steps.append("Copies to S3 need boto3. In the checkout, run: uv tool install --reinstall --python 3.14 '.[s3]'")
+        steps.append("Copies to S3 need boto3. In the checkout, run: uv tool install --reinstall --python 3.15 '.[s3]'")
     return steps
 
 

@@ -1,4 +1,4 @@
-"""The syntax of YAML: which parser reads a text, the limits, and what a syntax error means."""
+"""The syntax of YAML: the limits, and what a syntax error means."""
 
 from __future__ import annotations
 
@@ -20,14 +20,12 @@ from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
 __all__ = ["TOO_MANY", "compose", "events"]
 
 TOO_MANY = f"has more than the limit of {VALUES:,} values"
-_AMBIGUOUS = re.compile("[\x85\u2028\u2029\ufeff]")
-"""Characters that libyaml and ruamel's own parser treat differently."""
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
-"""Half a character, escaped as in JSON. libyaml refuses it; ruamel's own parser returns text that cannot be encoded."""
+"""Half a character, escaped as in JSON. The parser returns text that cannot be encoded."""
 _TABS = re.compile(
     r"""("[^"\n]*+"|'[^'\n]*+')|^ *+(?:-[ \t]++)++|(?<![ \t])[ \t]++(?=#|\r?$)|(?<=[:,\[{])[ \t]++""", re.MULTILINE
 )
-"""Quoted text, and where YAML allows tabs and a parser does not: after a sign, before a comment or line end."""
+"""Quoted text, and where YAML allows tabs and the parser does not: after a sign, before a comment or line end."""
 
 
 def compose(text: str, path: Path, most: int = VALUES) -> list[Any]:
@@ -41,17 +39,11 @@ def events(text: str, path: Path) -> list[Any]:
 
 
 def _read(text: str, path: Path, most: int) -> tuple[list[Any], list[Any]]:
-    """With libyaml, which is eight times as fast; ruamel's own parser reports errors better."""
     try:
-        spaced = _TABS.sub(lambda found: found[1] or found[0].replace("\t", " "), text) if "\t" in text else text
-        for one in dict.fromkeys((text, spaced)):
-            with suppress(YAMLError):
-                found = _parsed(one, most, pure=False)
-                if not _AMBIGUOUS.search(text):
-                    return found
         with suppress(YAMLError):
-            return _parsed(text, most, pure=True)
-        return _parsed(spaced, most, pure=True)
+            return _parsed(text, most)
+        spaced = _TABS.sub(lambda found: found[1] or found[0].replace("\t", " "), text)
+        return _parsed(spaced, most)
     except Unreadable as error:
         raise ConfigProblems([Problem(Mark(path, error.line, 1), str(error))], path=path) from error
     # ruamel.yaml asserts the version in `%YAML`, and converts escapes without a check.
@@ -59,12 +51,11 @@ def _read(text: str, path: Path, most: int) -> tuple[list[Any], list[Any]]:
         raise ConfigProblems([_syntax_problem(error, path, text.split("\n"))], path=path) from None
 
 
-def _parsed(text: str, most: int, *, pure: bool) -> tuple[list[Any], list[Any]]:
-    # The events first: libyaml's composer is recursive, and crashes on deep nesting.
-    found = list(_limited(YAML(typ="safe", pure=pure).parse(text), most))
-    yaml = YAML(typ="safe", pure=pure)
-    if pure:
-        yaml.composer.warn_double_anchors = False
+def _parsed(text: str, most: int) -> tuple[list[Any], list[Any]]:
+    # The events first: the composer is recursive, and fails on deep nesting.
+    found = list(_limited(YAML(typ="safe", pure=True).parse(text), most))
+    yaml = YAML(typ="safe", pure=True)
+    yaml.composer.warn_double_anchors = False
     return found, list(yaml.compose_all(text))
 
 
