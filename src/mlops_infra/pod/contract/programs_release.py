@@ -8,7 +8,7 @@ from typing import Any
 
 PROGRAMS = "mlops/programs"
 """The label of a pod with that release. A pod without it counts as older than all others."""
-RELEASE = "0.6.0"
+RELEASE = "0.7.0"
 """The release of these programs. Between two releases it is the coming one."""
 RENEWING = "mlops/renewing"
 """The annotation of a Deployment with the version whose renewal has begun, but was not seen to end."""
