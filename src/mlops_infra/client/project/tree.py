@@ -8,10 +8,10 @@ import stat
 import subprocess
 import tempfile
 import zlib
-from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path, PurePosixPath
 
 from mlops_infra.client.base.login import outer_run
@@ -19,6 +19,7 @@ from mlops_infra.client.project.decoding import decode_leniently, is_wide
 from mlops_infra.client.project.ignore_files import patterns_from_the_top, read_ignore_files
 from mlops_infra.client.project.tree_files import Files, Part
 from mlops_infra.common.sizes import size_text
+from mlops_infra.common.text import some_of
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.environment import CODE, SENT_FILES
 from mlops_infra.pod.contract.secret_files import SECRET_NAME, SECRET_TEXTS, has_secret_text
@@ -89,7 +90,7 @@ def read_tree(
     statuses = {name: status for name, status in names.items() if not name.startswith(starts)}
     _refuse_too_large({name: status.st_size for name, status in statuses.items()})
     tree = Tree(root, str(folder), Files(root, statuses, memory), {})
-    why_left_out = partial(_why_left_out, tree, statuses)
+    why_left_out = partial(_why_left_out, tree, statuses, cache(os.path.realpath))
     for name in statuses:
         tree.files.mend_script(name)
         if why := tree.files.fact_about(name, _PATTERNS_ID, why_left_out):
@@ -97,6 +98,16 @@ def read_tree(
     for name in tree.left_out:
         tree.files.leave_out(name)
     return tree
+
+
+def notices_about_left_out(reasons: Mapping[str, str]) -> Iterator[str]:
+    """Yields one notice for each reason, however many paths have it."""
+    by_reason = defaultdict(list)
+    for name, why in reasons.items():
+        by_reason[why].append(name)
+    for why, names in by_reason.items():
+        verb = "is" if len(names) == 1 else "are"
+        yield f"{some_of(names)} {verb} left out: {why}"
 
 
 def _refuse_too_large(sizes: Mapping[str, int]) -> None:
@@ -118,13 +129,31 @@ def _refuse_too_large(sizes: Mapping[str, int]) -> None:
     )
 
 
-def _why_left_out(tree: Tree, listed: Mapping[str, os.stat_result], name: str) -> str:
+def _leads_outside(root: Path, name: str, real_folder: Callable[[str], str]) -> bool:
+    """Whether a link is broken, or leads out of the tree.
+
+    A data set may be 50,000 links into one folder. So this uses no Path, and `real_folder` resolves each folder once.
+    """
+    link = f"{root}/{name}"
+    if not os.path.exists(link):  # noqa: PTH110
+        return True
+    folder, last = os.path.split(os.path.join(os.path.dirname(link), os.readlink(link)))  # noqa: PTH115, PTH118, PTH120
+    target = f"{real_folder(folder)}/{last}"
+    if os.name == "nt" or last == ".." or os.path.islink(target):  # noqa: PTH114
+        target = os.path.realpath(link)
+    return not f"{target}{os.sep}".startswith(f"{root}{os.sep}")
+
+
+def _why_left_out(
+    tree: Tree, listed: Mapping[str, os.stat_result], real_folder: Callable[[str], str], name: str
+) -> str:
     size = tree.files.size_of(name)
     if stat.S_ISDIR(listed[name].st_mode):
         return "this submodule is empty. To fetch it: git submodule update --init --recursive"
-    if not size and (path := tree.root / name).is_symlink():
-        if not (path.exists() and path.resolve().is_relative_to(tree.root)):
+    if stat.S_ISLNK(listed[name].st_mode):
+        if _leads_outside(tree.root, name, real_folder):
             return OUTSIDE
+        path = tree.root / name
         if path.is_file() and path.resolve().relative_to(tree.root).as_posix() not in listed:
             return "the link leads to a file that is not sent"
         has_secret = _has_secret(tree.files[name])

@@ -6,10 +6,11 @@ import os
 import posixpath
 import re
 from collections.abc import Collection, Iterator, Sequence
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 
 from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
-from mlops_infra.client.project.tree import OUTSIDE, Tree, git
+from mlops_infra.client.project.ignore_files import unsent_patterns
+from mlops_infra.client.project.tree import OUTSIDE, Tree, git, notices_about_left_out
 from mlops_infra.client.project.unsent_settings import find_env_files, notices_about_env_files
 from mlops_infra.common.text import some_of
 from mlops_infra.pod.snapshots.ignore import Ignored
@@ -33,23 +34,23 @@ def notices_about(
     """Yields a notice for what is left out, ignored, or only a placeholder. `passed` are the files of --env-file."""
     env_files = find_env_files(tree, words)
     yield from notices_about_env_files(tree, env_files, passed)
-    explained = {*env_files, *passed}
+    inside = [path for path in (*env_files, *passed) if path.is_relative_to(tree.root)]
+    explained = {path.relative_to(tree.root).as_posix() for path in inside}
     for name in tree.files:
         if name.endswith(".gitignore") and b"\0" in tree.files[name]:
             yield f"git cannot read the lines of {name} that are in UTF-16, so their files are sent. Save it as UTF-8."
-    for link in _links_to_outside(tree, words):
-        explained.add(tree.root / link)
+    left_out = {name: why for name, why in tree.left_out.items() if name not in explained and _is_near(tree, name)}
+    if links := _links_to_outside(tree, words):
+        explained.update(links)
+        left_out = {name: why for name, why in left_out.items() if why != OUTSIDE}
+        subject = f"{links[0]} is a link" if len(links) == 1 else f"{some_of(links, 3)} are links"
         yield (
-            f"{link} is a link to something outside the project, which is not sent. Put that into S3 or a data folder, "
+            f"{subject} to something outside the project, which is not sent. Put that into S3 or a data folder, "
             "mount it with --data SOURCE:/data, and let the program read /data."
         )
-    for name, why in tree.left_out.items():
-        if tree.root / name in explained:
-            continue
-        if PurePosixPath(name).is_relative_to(tree.folder) or is_inside(tree.folder, str(PurePosixPath(name).parent)):
-            yield f"{name} is left out: {why}"
+    yield from notices_about_left_out(left_out)
     ignored = ignored_among(tree, words, with_outputs=with_outputs)
-    named = [path for path in ignored if tree.root / path not in explained][:5]
+    named = [path for path in ignored if path not in explained][:5]
     for path in named:
         yield f"{path} is not sent, because git ignores it. To send it, add the line !/{path} to .mlopsignore"
     if data := [path for path in _ignored_data(tree) if not any(_overlap(path, other) for other in named)]:
@@ -59,6 +60,11 @@ def notices_about(
         )
     if pointers := _lfs_pointers(tree):
         yield f"these are only Git LFS pointers: {some_of(pointers, 3)}. To fetch their content: git lfs pull"
+
+
+def _is_near(tree: Tree, name: str) -> bool:
+    """Whether a file is below the current folder, or directly in a folder above it."""
+    return is_inside(name, tree.folder) or is_inside(tree.folder, posixpath.dirname(name) or ".")
 
 
 def _overlap(path: str, other: str) -> bool:
@@ -113,7 +119,8 @@ def _ignored_data(tree: Tree) -> list[str]:
     paths = [path for path in paths if not is_inside(path.rstrip("/"), outputs) and not _HIDDEN.search(path)]
     if not paths:
         return []
-    known = Ignored({folder: re.sub("(?m)^!", "", text) for folder, text in tree.ignore_files().items()})
+    patterns = unsent_patterns(tree.ignore_files())
+    known = Ignored({folder: re.sub("(?m)^!", "", text) for folder, text in patterns.items()})
 
     def is_known(path: str) -> bool:
         own = known.matches(path.rstrip("/"), is_folder=path.endswith("/"))

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from mlops_infra.client.base.login import home
-from mlops_infra.client.project.tree import Tree
+from mlops_infra.client.project.tree import Tree, notices_about_left_out
 from mlops_infra.client.project.tree_files import Files, Part
 from mlops_infra.client.runs.exec_channel import Receiver
 from mlops_infra.client.runs.exec_receiver import ABSENT, CHUNK, mark_of, mark_of_link
@@ -111,9 +111,10 @@ def send_changes(
     names = [name for name in tree.files if not name.startswith(f"{record.outputs}/") and name not in record.env_files]
     local = {name: version_of(tree.files, name) for name in names}
     tree.files.save_memory()
-    new_left_out = [name for name in tree.left_out if name not in record.left_out]
-    for name in new_left_out:
-        say(f"{name} is left out: {tree.left_out[name]}")
+    named = set(record.left_out)
+    new_left_out = {name: why for name, why in tree.left_out.items() if name not in named}
+    for notice in notices_about_left_out(new_left_out):
+        say(notice)
     record.left_out = list(tree.left_out)
     is_same_pod = record.pod_started == receiver.pod_started
     if not is_same_pod:

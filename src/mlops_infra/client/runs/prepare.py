@@ -20,6 +20,7 @@ from mlops_infra.client.project.code import Code
 from mlops_infra.client.project.env_files import NO_ENV_FILES, EnvFiles
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.files import scripts_among
+from mlops_infra.client.project.ignore_files import unsaved_patterns, unsent_patterns
 from mlops_infra.client.project.laptop_paths import notices_about_paths
 from mlops_infra.client.project.laptop_tools import notices_about_tools
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
@@ -177,13 +178,15 @@ def submission_of_tree(
     concealed = conceal_values(recipe.command)
     command_with_values = recipe.command
     shown = shown_command(typed, concealed.assignments)
+    ignore_files = tree.ignore_files()
     recipe = replace(
         _with_experiment(recipe, tree, command.words, usual_experiment),
         command=concealed.arguments,
         env=recipe.env | concealed.variables,
         folder=tree.folder,
         saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
-        ignored=tree.ignore_files(),
+        ignored=unsaved_patterns(ignore_files),
+        unsent=unsent_patterns(ignore_files),
         tags={"mlops.command": shown, **_source_tags(tree, command.words), **origin, **recipe.tags},
     )
     return Submission(

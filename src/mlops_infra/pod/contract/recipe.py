@@ -136,7 +136,9 @@ class Recipe:
     save_limit: int = NO_SAVE_LIMIT
     """The most bytes that are kept outside `outputs/`."""
     ignored: dict[str, str] = field(default_factory=dict)
-    """The text of each `.mlopsignore`, by its folder."""
+    """The patterns of what is not saved, by the folder of their `.mlopsignore`."""
+    unsent: dict[str, str] = field(default_factory=dict)
+    """The patterns of what was not sent. What the program writes there is saved as scratch data."""
     resumes: Earlier | None = None
     needs: Needs | None = None
     """It is None with an `image`."""

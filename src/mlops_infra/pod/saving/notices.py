@@ -103,4 +103,4 @@ def _how_to_ignore(path: str, *, is_folder: bool) -> str:
     line = "/" + re.sub(r"[][*?\\]| $", r"\\\g<0>", path)
     if is_folder:
         line += "/"
-    return f"If later runs need not keep it, add this line to the project's .mlopsignore: {line}"
+    return f"If later runs need not keep it, add the line `nosave: {line}` to the project's .mlopsignore."
