@@ -91,6 +91,16 @@ def test_what_is_missing_is_named_with_its_option(after, code, option):
         ("ModuleNotFoundError: No module named 'sklearn.grid_search'", "'scikit-learn==VERSION'"),
         ("RuntimeError: CUDA error: no kernel image is available", "--with 'torch<2.11'"),
         ("MlflowException: active experiment ID does not match environment run ID.", "--env MLFLOW_RUN_ID="),
+        ("ValueError: No valid checkpoint found in output directory (outputs)", "get_last_checkpoint("),
+        ("ERROR: /work/code is not a git repository", "core.no_scm"),
+        ("ERROR: Only supported for Git repositories. If you're seeing this", "`dvc repro`"),
+        ("jax.errors.JaxRuntimeError: RESOURCE_EXHAUSTED: Out of memory while trying", "smaller batches"),
+        ("cupy.cuda.memory.OutOfMemoryError: Out of memory allocating 274,877,906,944 bytes", "smaller batches"),
+        ("torch.AcceleratorError: CUDA error: device-side assert triggered", "CUDA_LAUNCH_BLOCKING=1"),
+        ("torch.AcceleratorError: CUDA error: invalid device ordinal", "counts them from 0"),
+        ("RuntimeError: No CUDA GPUs are available", "--gpus 1"),
+        ("RuntimeError: Attempting to deserialize object on a CUDA device but torch", "map_location"),
+        ("RuntimeError: unable to allocate shared memory(shm) for file </torch_1>: Resource", "DataLoader workers"),
         ("RestException: Changing param values is not allowed.", "--env MLFLOW_RUN_ID="),
     ],
 )
@@ -159,3 +169,16 @@ def test_error_804_is_explained_for_a_run_and_for_an_engine_that_was_rejected(tm
     assert advice.explain_rejection(error, RECIPE, has_packages=False) is None
     (tmp_path / "log").write_text(said)
     assert "libcuda is newer" in advice.explain_rejection(error, RECIPE, has_packages=False).remedy
+
+
+def test_a_run_with_a_gpu_is_not_told_to_ask_for_one():
+    said = explain_failure("AssertionError: Torch not compiled with CUDA enabled", 1, replace(RECIPE, gpus=1), "")
+    assert "for CUDA" in said.remedy and "--gpus" not in said.remedy
+
+
+def test_restored_checkpoints_of_a_trainer_are_unused_until_the_code_resumes(write):
+    restored = {"outputs/checkpoint-80/trainer_state.json"}
+    assert advice.has_unused_checkpoints(restored)
+    assert not advice.has_unused_checkpoints({"outputs/trainer_state.json"})
+    write({"src/fit.py": "trainer.train(resume_from_checkpoint=last)"})
+    assert not advice.has_unused_checkpoints(restored)

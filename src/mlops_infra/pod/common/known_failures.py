@@ -38,6 +38,8 @@ _PRIVATE_GIT = Failure(
 )
 _FULL_DISK = Failure("No space left on device", "The disk, or /dev/shm, is full.", DISK_REMEDY)
 
+_FULL_GPU = Failure("CUDA out of memory", "The GPU ran out of memory.", "Use smaller batches, or a smaller model.")
+
 NO_INPUT = Failure(
     r"EOFError: EOF when reading a line|\bBdbQuit\b|in _raw_input\n(.*\n){1,3}EOFError|click\.exceptions\.Abort",
     "It has asked for input, and a run has no standard input.",
@@ -50,15 +52,67 @@ NEWER_LIBCUDA = Failure(
     "Use an image for an older CUDA, or ask the administrator to run `mlops-infra up` and `mlops-infra hosts patch`.",
 )
 
+RESUMING_TRAINER = (
+    "Call `trainer.train(resume_from_checkpoint=get_last_checkpoint(trainer.args.output_dir))`, which also works on "
+    "the first start. That function is in `transformers.trainer_utils`."
+)
+
+NO_GPU = Failure(
+    r"No CUDA GPUs are available|Found no NVIDIA driver|Torch not compiled with CUDA enabled|cudaErrorNoDevice"
+    r"|CUDA driver version is insufficient|no CUDA-capable device is detected|No supported gpu backend found"
+    r"|Unknown backend:? '?(gpu|cuda)|Unable to initialize backend 'cuda'|ProcessGroupNCCL is only supported with GPUs"
+    r"|CUDAAccelerator.? can not run on your system|Attempting to deserialize object on a CUDA device but",
+    "It needs a GPU, and this run has none.",
+    "Add --gpus 1, or let the program use the CPU. `torch.load` then needs map_location='cpu'.",
+)
+"""This counts only without --gpus."""
+TOO_FEW_GPUS = Failure(
+    r"invalid device ordinal|cudaErrorInvalidDevice\b|You requested gpu: .*\n.*But your machine only has"
+    r"|Attempting to deserialize object on CUDA device \d+ but|Duplicate GPU detected",
+    "It has used more GPUs than this run has.",
+    "A run sees only its own GPUs, and counts them from 0. Use cuda:0 and one process for each GPU, or raise --gpus.",
+)
+
 ANYWHERE = (
     _FULL_DISK,
     NEWER_LIBCUDA,
-    Failure("CUDA out of memory", "The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
+    _FULL_GPU,
+    Failure(
+        r"device-side assert triggered|cudaErrorAssert|\.cuh?:\d+: .*block: \[.*Assertion .* failed",
+        "A check in a GPU kernel has failed. Usually a label or a token id is outside its layer's range.",
+        "For the line at fault, repeat the command with --env CUDA_LAUNCH_BLOCKING=1, or on the CPU.",
+    ),
 )
 """These count anywhere in the end of a program's output."""
 
 IN_THE_LAST_ERROR = (
     NO_INPUT,
+    NO_GPU,
+    TOO_FEW_GPUS,
+    _FULL_GPU._replace(
+        pattern=r"RESOURCE_EXHAUSTED: .*(Out of memory|OOM)|OOM when allocating tensor|cupy\S*OutOfMemoryError"
+        r"|CUDA error: out of memory|CUBLAS_STATUS_ALLOC_FAILED|cudaErrorMemoryAllocation"
+    ),
+    Failure(
+        r"unable to allocate shared memory|out of shared memory|insufficient shared memory",
+        "Its shared memory, /dev/shm, is full.",
+        "Use fewer DataLoader workers, a smaller prefetch_factor or smaller batches, or raise --memory.",
+    ),
+    Failure(
+        "Expected all tensors to be on the same device",
+        "It has computed with tensors on different devices.",
+        "Move the model and each batch to the same one with `.to(device)`.",
+    ),
+    Failure(
+        "No valid checkpoint found in output directory",
+        "The Trainer was told to resume, but on a first start there is no checkpoint.",
+        RESUMING_TRAINER,
+    ),
+    Failure(
+        r"ERROR: .*(is not a git repository|supported for Git repos|core\.no_scm)",
+        "DVC has asked git about the project, and a run has no repository.",
+        "Use `dvc repro` instead of `dvc exp`, from the folder with .dvc. Elsewhere: dvc config core.no_scm true",
+    ),
     _login(
         r"No API key configured\. Use .?wandb login|api_key not configured \(no-tty\)",
         "Weights & Biases",

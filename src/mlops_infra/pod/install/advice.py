@@ -5,19 +5,33 @@ from __future__ import annotations
 import re
 import shlex
 import sys
+from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
 from mlops_infra.pod.common import providers
 from mlops_infra.pod.common.build_tools import way_to_nvcc
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT, OFFERED_AS_OF, UNKNOWN_DAY
-from mlops_infra.pod.common.known_failures import ANYWHERE, IN_THE_LAST_ERROR, NEWER_LIBCUDA, NO_INPUT, known_failure
+from mlops_infra.pod.common.known_failures import (
+    ANYWHERE,
+    IN_THE_LAST_ERROR,
+    NEWER_LIBCUDA,
+    NO_GPU,
+    NO_INPUT,
+    RESUMING_TRAINER,
+    known_failure,
+)
 from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.run_input import INPUT_TAG
 from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, Gpu, gpus_in, torch_for, torch_remedy
 
 DISK_IS_FULL = b"No space left on device"
+TRAINER_MUST_RESUME = (
+    "a Trainer's checkpoints are restored, but the project's code does not resume from them. A plain `train()` begins "
+    f"at step 0, and may delete them. {RESUMING_TRAINER}"
+)
+_RESUMES = re.compile(rb"resume_from_checkpoint|get_last_checkpoint")
 _MOST_READ = 2**16
 _MANAGERS = ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv")
 _NOT_PACKAGES = ("sudo", "apt", "apt-get", "yum", "brew", "module", "srun", "sbatch", "docker")
@@ -55,6 +69,19 @@ class Advice(NamedTuple):
 _WORKS_DIFFERENTLY = Advice(
     "A package does not work as the code expects.", "Choose its version with --with 'NAME<VERSION'."
 )
+_NO_ACCESS_TO_GPU = Advice(
+    "It has a GPU, but its library cannot use it.",
+    "Install a build of that library for CUDA, and do not set CUDA_VISIBLE_DEVICES. "
+    "If that is so already, ask your administrator to run `mlops-infra doctor`.",
+)
+
+
+def has_unused_checkpoints(restored: Collection[str]) -> bool:
+    """Whether these restored files have a checkpoint of Hugging Face's Trainer, which no code of the project loads."""
+    if not any(path.endswith("/trainer_state.json") and "checkpoint-" in path for path in restored):
+        return False
+    scripts = (file for pattern in ("*.py", "*.sh", "*.yaml", "*.yml") for file in CODE.rglob(pattern))
+    return not any(file.is_file() and _RESUMES.search(file.read_bytes()) for file in scripts)
 
 
 def last_output(tail: bytes, log: Path) -> str:
@@ -104,6 +131,8 @@ def explain_packages(error: str, recipe: Recipe, report: str = "") -> Advice | N
             return Advice("Its input has ended while it asked for more.")
         if known == NO_INPUT and is_unattended:
             return Advice(known.problem, "Nobody could answer here, so leave out its questions and breakpoints.")
+        if known == NO_GPU and recipe.gpus:
+            return _NO_ACCESS_TO_GPU
         return Advice(known.problem, known.remedy)
     if recipe.kind == "release":
         if _NO_KERNEL in error:
@@ -331,6 +360,6 @@ def _for_mlflow(error: str, recipe: Recipe) -> Advice | None:
         remedy = "Add --env MLFLOW_RUN_ID= to let it start its own runs."
         return Advice("The program has chosen another experiment in MLflow.", remedy)
     if "Changing param values is not allowed" in error:
-        remedy = "If the command starts several trainings, add --env MLFLOW_RUN_ID= to give each its own run."
+        remedy = "Give each training its own `with mlflow.start_run():`, or add --env MLFLOW_RUN_ID= to share no run."
         return Advice("MLflow has refused a second value for a parameter.", remedy)
     return None
