@@ -62,3 +62,22 @@ def test_a_library_may_choose_another_experiment(ada):
     ada.mirror()
     said = ada("run", "--", "python train.py && python train.py of-a-library").stdout
     assert "continued\n" in said and "beside\n" in said
+
+
+SEEDS = """
+    import mlflow, sys
+    with mlflow.start_run():
+        mlflow.log_param("seed", sys.argv[1])
+        mlflow.log_metric("loss", int(sys.argv[1]))
+"""
+
+
+def test_each_training_of_a_command_has_its_metrics(ada):
+    ada.write("requirements.txt", "mlflow-skinny==3.18.0\n")
+    ada.write("train.py", SEEDS)
+    ada.mirror()
+    ranks = "for rank in 0 1; do MASTER_PORT=1 RANK=$rank python train.py 3 & done; wait"
+    run = ada.json("run", "--", f"python train.py 1 && python train.py 2 && {{ {ranks}; }}")
+    (report,) = ada.json("ps", run["id"])["runs"]
+    assert report["metrics"] == {"loss": 1, "loss (training 2)": 2, "loss (training 3)": 3}
+    assert report["parameters"] == {"seed": "1", "seed (training 2)": "2", "seed (training 3)": "3"}

@@ -15,6 +15,7 @@ pytestmark = [
         "addons/workbench/templates/memory-kills.sh.j2",
         "pod/jobs/gpu_memory.py",
         "pod/measuring/memory_kills.py",
+        "pod/watchdogs/idle.py",
     ),
 ]
 
@@ -46,14 +47,28 @@ def test_the_log_names_each_killed_process(ada):
     said = done.stdout + done.stderr
     assert "has killed loader-1 (" in said and "because the run has reached its --memory of 64Mi" in said
     # Without `singleProcessOOMKill`, cgroup v2 ends the whole container with the first.
-    assert done.returncode == 137 or (done.returncode == 0 and "has killed loader-2 (" in said)
+    assert done.returncode == 137
+    assert "It ran out of memory" in said or ("has killed loader-2 (" in said and "--allow-oom-kills" in said)
     assert "has not noted which" not in said
 
 
 def test_without_the_nodes_service_a_kill_is_still_counted(lab, ada):
     lab.on("master-1", "systemctl stop mlops-infra-memory-kills")
     try:
-        done = ada("run", "--memory=64M", "--cpus=0.05", """python3 -c "b'x' * 2**28"; true""", rc=None)
+        done = ada(
+            "run", "--memory=64M", "--cpus=0.05", "--allow-oom-kills", """python3 -c "b'x' * 2**28"; true""", rc=None
+        )
     finally:
         lab.on("master-1", "systemctl start mlops-infra-memory-kills")
-    assert done.returncode == 137 or "has killed a process of this run" in done.stdout + done.stderr
+    assert done.returncode == 137 or (not done.returncode and "has killed a process" in done.stdout + done.stderr)
+
+
+def test_a_notebook_that_computes_is_not_idle(lab, ada):
+    ada.write("requirements.txt", "")
+    ada.mirror()
+    id_ = ada.json("notebook", "--cpus=0.05", "--idle=30s", "--detach")["id"]
+    ada.until_state(id_, "running", 300)
+    pod = lab.kubectl(f"-n apps get pods -l mlops/id={id_} -o name").strip()
+    lab.kubectl(f"-n apps exec {pod} -c program -- sh -c 'timeout 70 yes >/dev/null; true'")
+    assert "is idle" not in ada("logs", id_).stdout
+    ada.until_logged(id_, "is idle")

@@ -541,6 +541,8 @@ class Client:
         check_type("options", options, Options, "Options(…)")
         if options.limits().keys() - {"gpus", "gpu_type", "cpus", "memory"} or options.experiment or options.with_mlops:
             raise UsageError("An endpoint takes no nodes, time, priority, save_limit, experiment or with_mlops")
+        if options.allow_oom_kills is not None:
+            raise UsageError("An endpoint takes no allow_oom_kills")
         if options.name:
             raise UsageError("The name of an endpoint belongs in EndpointOptions")
         refuse_inputs_of_runs(options)

@@ -22,6 +22,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.common.waiting import attempts
 from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
 from mlops_infra.pod.common.job import Job, StoppedError
+from mlops_infra.pod.common.load_queries import counters_in
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.masking import printed_forms
 from mlops_infra.pod.common.program import Program
@@ -32,14 +33,23 @@ from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG, WAITS, conditions, is_leaving, state_of
 from mlops_infra.pod.contract.load import STOPPED_AS_IDLE
 from mlops_infra.pod.contract.names import ORDER_FILE
+from mlops_infra.pod.contract.oom_kills import fails_after_oom_kill
 from mlops_infra.pod.contract.order import Order, Result, Rollout
 from mlops_infra.pod.contract.recipe import Needs
 from mlops_infra.pod.contract.run_input import INPUT_TAG
-from mlops_infra.pod.install.advice import DISK_IS_FULL, explain_failure, explain_rejection, last_output
+from mlops_infra.pod.install.advice import (
+    DISK_IS_FULL,
+    TRAINER_MUST_RESUME,
+    explain_failure,
+    explain_rejection,
+    has_unused_checkpoints,
+    last_output,
+)
+from mlops_infra.pod.install.dvc import configure_dvc
 from mlops_infra.pod.install.git_answers import answer_for_git
 from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
 from mlops_infra.pod.install.installation import Installation, Installed
-from mlops_infra.pod.install.mlflow_runs import allow_own_runs
+from mlops_infra.pod.install.mlflow_runs import hook_environment, hook_image
 from mlops_infra.pod.interactive.run_input import AGAIN, RunInput
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.failed_starts import refuse_another_start
@@ -63,6 +73,8 @@ from mlops_infra.pod.watchdogs.disk import HomeCache, watch_disk
 from mlops_infra.pod.watchdogs.idle import IdleWatch
 
 _LOG_SAVED_EVERY = 15
+_LOST_A_PROCESS = "One of its processes was killed for lack of memory."
+_OOM_KILL_REMEDY = f"{MEMORY_REMEDY} If the program repeats such work itself, add --allow-oom-kills."
 
 
 class Agent:
@@ -142,15 +154,20 @@ class Agent:
         if recipe.timetable:
             set_up_schedule(self.order, self.job.api)
             return 0
-        allow_own_runs(ENVIRONMENT, self.identity.run, self.identity.experiment_id)
+        hook_environment(ENVIRONMENT, CONTROL, self.identity.run, self.identity.experiment_id)
         first_address = self.job.meet_peers()
         (CODE / recipe.saved).mkdir(parents=True, exist_ok=True)
         keeping.note_code()
         is_restart = has_notes or SNAPSHOTS in stored or self.job.has_predecessors
         # Other ranks may have saved since the artifacts were listed.
         if is_restart or recipe.resumes or recipe.nodes > 1:
-            keeping.restore(self.waiting, self.tracking, is_restart=is_restart)
+            self.restore(keeping, is_restart=is_restart)
         return self.supervise(keeping, self.start_script(first_address, is_new="logs" not in stored))
+
+    def restore(self, keeping: Keeping, *, is_restart: bool) -> None:
+        keeping.restore(self.waiting, self.tracking, is_restart=is_restart)
+        if has_unused_checkpoints(keeping.restored_files):
+            self.log.say(TRAINER_MUST_RESUME)
 
     def release(self, rollout: Rollout, keeping: Keeping, files: str) -> None:
         # Each run would wait for these imports.
@@ -244,7 +261,9 @@ class Agent:
         # MLflow would fail a second process that logs another value for a parameter.
         if self.recipe.is_continued and is_new and self.job.rank == "0":
             values["MLFLOW_RUN_ID"] = self.identity.run
-        lines = [f"cd {shlex.quote(str(CODE / self.recipe.folder))}", "umask 002"]
+        lines = [f"cd {shlex.quote(str(CODE / self.recipe.folder))}", "umask 002", *configure_dvc(self.recipe.folder)]
+        if self.recipe.image and "MLFLOW_RUN_ID" in values:
+            lines += hook_image(CONTROL, self.identity.run, self.identity.experiment_id)
         if "SHELL" not in self.recipe.env:
             # For a notebook's terminals.
             lines.append('export SHELL="$(command -v bash || command -v sh)"')
@@ -289,7 +308,7 @@ class Agent:
             with suppress(RequestError):
                 self.job.leave_with_peers()
             if idle:
-                idle.check()
+                idle.check(self.monitor.busy_samples)
             self.home.name_large_files()
             keeping.save_log()
         self.home.name_large_files()
@@ -302,7 +321,11 @@ class Agent:
 
     def diagnosed(self, code: int) -> Result:
         """Returns the result of the program, with the cause of its failure if there is evidence for one."""
-        if not code or self.job.stopping.is_set():
+        if self.job.stopping.is_set():
+            return Result(code)
+        if not code and self.has_lost_a_process():
+            return Result(128 + signal.SIGKILL, f"{_LOST_A_PROCESS} Its results may be incomplete.", _OOM_KILL_REMEDY)
+        if not code:
             return Result(code)
         if self.input and self.input.is_cut and code > 128:
             return Result(1, "It was ended, because the connection that has its input was lost.", AGAIN)
@@ -312,7 +335,14 @@ class Agent:
             return Result(code, f"It ran out of memory ({self.recipe.memory or 'that of its node'}).", MEMORY_REMEDY)
         output = last_output(self.log.tail, CONTROL / "log")
         report = DRIVER.read_text("utf-8") if DRIVER.exists() else ""
-        return Result(code, *explain_failure(output, code, self.recipe, report))
+        advice = explain_failure(output, code, self.recipe, report)
+        if not advice.problem and self.has_lost_a_process():
+            return Result(code, _LOST_A_PROCESS, MEMORY_REMEDY)
+        return Result(code, *advice)
+
+    def has_lost_a_process(self) -> bool:
+        """Whether the kernel has killed one of the program's processes for memory, and the run does not allow that."""
+        return fails_after_oom_kill(self.recipe) and bool(counters_in(self.program.last_cgroup()).memory_kills)
 
     def has_run_out_of_memory(self) -> bool:
         for _ in attempts(14, 1):
@@ -323,6 +353,8 @@ class Agent:
     def ending(self) -> Ending:
         code, was_stopped = self.program.exit_code, self.program.was_stopped
         if not code and not was_stopped:
+            if self.has_lost_a_process():
+                return Ending.INTERRUPTED
             return Ending.SUCCEEDED
         if not code:
             return Ending.OBEYED

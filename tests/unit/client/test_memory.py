@@ -17,7 +17,9 @@ from mlops_infra.kube.fit import requests_of
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.pod.common.load_queries import counters_in
 from mlops_infra.pod.common.program import shell_script
+from mlops_infra.pod.contract.jobs import SCHEDULE_TAG
 from mlops_infra.pod.contract.names import KILLS_VOLUME
+from mlops_infra.pod.contract.oom_kills import fails_after_oom_kill, tags_below
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.gpu_memory import MOST_PER_GPU
 from mlops_infra.pod.jobs.objects import manifest
@@ -171,12 +173,44 @@ def test_each_kill_is_said_once_also_without_its_name(noted):
         ("memory/memory.oom_control", "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n"),
     ],
 )
-def test_a_short_run_that_succeeds_names_its_killed_child(platform, client, noted, write, monkeypatch, file, text):
+def test_a_short_run_names_its_killed_child(platform, client, noted, write, monkeypatch, file, text):
     cgroup = write({file: text}, "cgroup")
     monkeypatch.setattr(objects, "shell_script", lambda control, driver: shell_script(control, driver, cgroup))
     noted(kernel_lines(14, "worker"))
     run = client.run(["true"], Options(image="a", memory="256M"))
-    assert platform.run_pod(run) == 0
+    assert platform.run_pod(run) == 137
     (log,) = client.logs(run).values()
     assert "has killed worker (process 14" in log and "has killed a process of this run" in log
     assert counters_in("").memory_kills is None
+
+
+@pytest.fixture
+def with_a_kill(noted, write, monkeypatch):
+    cgroup = write({"memory.events": "oom 1\noom_kill 1\n"}, "cgroup")
+    monkeypatch.setattr(objects, "shell_script", lambda control, driver: shell_script(control, driver, cgroup))
+
+
+def test_a_run_that_has_lost_a_process_fails_with_its_files_unless_it_allows_that(platform, client, with_a_kill):
+    run = client.run(["sh", "-c", "echo 1 >outputs/fold-1; echo 3 >outputs/fold-3"], Options(image="a"))
+    platform.run_pod(run)
+    run = client.get(run)
+    assert (run.state, run.exit_code) == ("failed", 137) and "--allow-oom-kills" in run.remedy
+    assert [file.path for file in client.files(run).files] == ["fold-1", "fold-3"]
+    again = client.run(options=Options(allow_oom_kills=True), again=run.id)
+    assert platform.run_pod(again) == 0
+
+
+def test_a_failure_without_another_cause_is_put_down_to_the_kill(platform, client, with_a_kill):
+    run = client.run(["false"], Options(image="a"))
+    assert platform.run_pod(run) == 1
+    assert "killed for lack of memory" in client.get(run).reason
+
+
+def test_notebooks_and_the_schedules_of_earlier_releases_do_not_fail_for_a_kill():
+    new = Options().recipe("run", ["true"])
+    scheduled = replace(new, tags=new.tags | {SCHEDULE_TAG: "nightly"})
+    stored = replace(new, tags={SCHEDULE_TAG: "nightly"})
+    failing = [new, replace(new, tags={}), scheduled, replace(new, tags=tags_below(scheduled, new))]
+    exempt = [Options().recipe("notebook", []), stored, replace(new, tags=tags_below(stored, new))]
+    assert all(map(fails_after_oom_kill, failing))
+    assert not any(map(fails_after_oom_kill, exempt))

@@ -7,11 +7,12 @@ import pytest
 
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.tree import read_tree
-from mlops_infra.pod.install.mlflow_runs import allow_own_runs
+from mlops_infra.pod.install.mlflow_runs import hook_environment, hook_image
 
 LIBRARY = "lib/python3.13/site-packages"
 FLUENT = """\
 import os
+from types import SimpleNamespace
 
 def start_run(run_id=None, elsewhere=False):
     run_id = run_id or os.environ.pop("MLFLOW_RUN_ID", None)
@@ -19,8 +20,20 @@ def start_run(run_id=None, elsewhere=False):
         raise ValueError("active experiment ID does not match environment run ID")
     if elsewhere == "by name" and "MLFLOW_EXPERIMENT_ID" in os.environ:
         raise ValueError("it does not match the experiment id")
-    return run_id or "new"
+    info = SimpleNamespace(run_id=run_id or os.environ.get("NEW", "new"), experiment_id="8" if elsewhere else "7")
+    return Run(info)
+
+def set_tag(key, value):
+    print(f"{key}={value}")
+
+class Run:
+    def __init__(self, info):
+        self.info = info
+
+    def __str__(self):
+        return self.info.run_id
 """
+"""A stand-in for MLflow, whose new runs are named by the variable NEW."""
 CALLBACK = b"from optuna.integration.mlflow import MLflowCallback\n"
 
 
@@ -34,14 +47,60 @@ CALLBACK = b"from optuna.integration.mlflow import MLflowCallback\n"
         ("start_run('theirs', elsewhere=True)", ""),
     ],
 )
-def test_only_a_refusal_of_our_variables_is_repeated_without_them(write, calls, runs):
-    folder = write({f"{LIBRARY}/mlflow/tracking/fluent.py": FLUENT})
-    allow_own_runs(folder, "ours", "7")
-    code = f"import site; site.addsitedir({LIBRARY!r}); from mlflow.tracking.fluent import start_run; print({calls})"
-    variables = {"MLFLOW_RUN_ID": "ours", "MLFLOW_EXPERIMENT_ID": "7"}
-    command = [sys.executable, "-S", "-c", code]
-    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
-    assert done.stdout.strip() == runs, done.stderr
+def test_only_a_refusal_of_our_variables_is_repeated_without_them(process, calls, runs):
+    assert process(calls) == runs
+
+
+@pytest.fixture
+def process(write):
+    """Runs one process of a command, and returns what it prints."""
+    folder = write({
+        f"{LIBRARY}/mlflow/tracking/fluent.py": FLUENT,
+        f"{LIBRARY}/accelerate/tracking.py": "def track(start_run): return start_run(run_id='ours')",
+        f"{LIBRARY}/torch/multiprocessing/spawn.py": "def _wrap(fn, i): return fn()",
+    })  # fmt: skip
+    hook_environment(folder, folder, "ours", "7")
+
+    def run(calls="start_run()", **variables):
+        code = (
+            f"import site; site.addsitedir({LIBRARY!r}); from mlflow.tracking.fluent import start_run; "
+            f"from accelerate.tracking import track; from torch.multiprocessing.spawn import _wrap; print({calls})"
+        )
+        variables |= {"MLFLOW_RUN_ID": "ours", "MLFLOW_EXPERIMENT_ID": "7"}
+        command = [sys.executable, "-S", "-c", code]
+        done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
+        return " ".join(done.stdout.split())
+
+    return run
+
+
+def test_later_trainings_get_child_runs_unless_the_program_names_ours(process):
+    assert process() == "ours"
+    assert process(NEW="second") == "mlops.training=2 mlflow.parentRunId=ours second"
+    assert process("start_run('ours')") == "ours"
+    assert process("track(start_run)", NEW="third") == "mlops.training=3 mlflow.parentRunId=ours third"
+    assert process("start_run(elsewhere=True)", NEW="fourth") == "mlops.training=4 fourth"
+
+
+def test_the_ranks_of_each_training_share_its_run(process):
+    def training(name):
+        return [process(MASTER_PORT="29500", RANK=rank, NEW=f"{name}-{rank}").split()[-1] for rank in "10"]
+
+    assert training("first") == ["ours", "ours"]
+    assert training("second") == ["second-1", "second-1"]
+    assert [process(f"_wrap(start_run, {rank})", NEW=f"spawned-{rank}").split()[-1] for rank in (0, 1)] == [
+        "spawned-0",
+        "spawned-0",
+    ]
+
+
+def test_the_python_of_an_image_gets_the_hook_and_keeps_its_own_sitecustomize(write):
+    folder = write({"site/mlflow/tracking/fluent.py": FLUENT, "site/sitecustomize.py": "print('of the image')"})
+    train = f"{sys.executable} -c 'from mlflow.tracking.fluent import start_run; print(start_run())'"
+    script = "\n".join([*hook_image(folder, "ours", "7"), train, train])
+    variables = {"MLFLOW_RUN_ID": "ours", "PYTHONPATH": str(folder / "site")}
+    lines = subprocess.check_output(["/bin/sh", "-c", script], env=variables, text=True).splitlines()
+    assert (lines[:3], lines[-1]) == (["of the image", "ours", "of the image"], "new")
 
 
 @pytest.mark.parametrize(

@@ -213,6 +213,21 @@ def test_a_report_has_no_values_of_nested_runs(platform, client):
     assert client.reports([run])[0].metrics == {"accuracy": 0.95}
 
 
+def test_a_report_has_the_values_of_each_training(platform, client):
+    run = finished(platform, client, "true")
+    first = platform.mlflow.runs[0]["data"]
+    first["metrics"] = [{"key": "loss", "value": 1}]
+    first["params"] = [{"key": "seed", "value": "1"}, {"key": "lr", "value": "0.1"}]
+    for number, metric in (("2", "loss"), ("3", "accuracy")):
+        tags = {"mlops.id": run.id, "mlflow.parentRunId": run.run, "mlops.training": number}
+        later = platform.mlflow.post("runs/create", tags=[{"key": key, "value": tags[key]} for key in tags])["run"]
+        later["data"]["metrics"] = [{"key": metric, "value": int(number)}]
+        later["data"]["params"] = [{"key": "seed", "value": number}, {"key": "lr", "value": "0.1"}]
+    (report,) = client.reports([run])
+    assert report.metrics == {"loss": 1, "loss (training 2)": 2, "accuracy": 3}
+    assert report.parameters == {"lr": "0.1", "seed": "1", "seed (training 2)": "2", "seed (training 3)": "3"}
+
+
 def test_the_page_for_agents_is_short_and_becomes_a_skill(tmp_path):
     page = (ROOT / "docs/how-to/agents.md").read_text()
     assert len(page.split()) < 800

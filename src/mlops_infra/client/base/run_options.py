@@ -13,6 +13,7 @@ from typing import Any, Literal, get_args
 from mlops_infra.common.durations import HOW_TO_WRITE, parse_duration
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.contract.names import GATEWAY_PORT, METRICS_PORT
+from mlops_infra.pod.contract.oom_kills import ALLOWED, FAIL, OOM_KILLS_TAG
 from mlops_infra.pod.contract.recipe import Recipe
 
 Priority = Literal["low", "normal", "high"]
@@ -47,6 +48,7 @@ class Options:
     image: str = ""
     experiment: str = ""
     with_mlops: bool = False
+    allow_oom_kills: bool | None = None
 
     @property
     def models(self) -> list[str]:
@@ -69,6 +71,7 @@ class Options:
             raise UsageError("With --image nothing is installed", remedy="Leave out --with, --python and --as-of.")
         check_type("as_of", self.as_of, str, 'a string such as "2023-07-24"')
         check_type("with_mlops", self.with_mlops, bool, "True or False")
+        check_type("allow_oom_kills", self.allow_oom_kills, bool | None, "True or False")
         if self.image and self.with_mlops:
             raise UsageError("With --image nothing is installed, not even `mlops`", remedy="Give it to the inner runs.")
         check_type("env", self.env, Mapping, "a dictionary")
@@ -99,6 +102,12 @@ class Options:
             given["save_limit"] = _save_limit_of(self.save_limit)
         return {name: value for name, value in given.items() if value is not None}
 
+    def tags(self) -> dict[str, str]:
+        """Returns the tags of a recipe that may differ when a run is repeated, as far as they are given."""
+        if self.allow_oom_kills is None:
+            return {}
+        return {OOM_KILLS_TAG: ALLOWED if self.allow_oom_kills else FAIL}
+
     def recipe(self, kind: str, command: Sequence[str]) -> Recipe:
         """Returns a recipe that still lacks all that comes from the project."""
         recipe = Recipe(
@@ -112,6 +121,8 @@ class Options:
             image=self.image,
             experiment=self.experiment,
         )
+        if kind == "run":
+            recipe = replace(recipe, tags={OOM_KILLS_TAG: FAIL} | self.tags())
         return replace(recipe, **self.limits())
 
 

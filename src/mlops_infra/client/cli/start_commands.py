@@ -55,6 +55,12 @@ def run(
     ),
     save_limit: str | None = shared.SAVE_LIMIT,
     with_mlops: bool = typer.Option(False, "--with-mlops", help="Let the command use `mlops` and its Python API."),
+    allow_oom_kills: bool | None = typer.Option(
+        None,
+        "--allow-oom-kills/--no-allow-oom-kills",
+        show_default=False,
+        help="Do not fail the run when the kernel kills one of its processes for memory: for programs that retry.",
+    ),
     each: list[str] = typer.Option(
         [],
         "--each",
@@ -100,6 +106,7 @@ def run(
         gpus=gpus, cpus=cpus, memory=memory, nodes=nodes, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
         experiment=experiment, name=name, as_of=as_of, env_files=env_files, with_mlops=with_mlops,
+        allow_oom_kills=allow_oom_kills,
     )  # fmt: skip
     if every is None and (time_zone or deadline or keep_last is not None):
         raise UsageError(

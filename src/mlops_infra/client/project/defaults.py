@@ -22,6 +22,7 @@ _SINGLE = (
     "time",
     "priority",
     "save-limit",
+    "allow-oom-kills",
     "python",
     "as-of",
     "image",
@@ -29,7 +30,11 @@ _SINGLE = (
 )
 _FIELDS = {key: key.replace("-", "_") for key in (*_SINGLE, "data", "env")} | {"with": "packages"}
 """The field of `Options` for each key. With one for --secret or --env-file, a project could take any variable."""
-_KEYS = {"run": {*_FIELDS}, "notebook": _FIELDS.keys() - {"nodes"}, "release": {"with", "python", "as-of", "image"}}
+_KEYS = {
+    "run": {*_FIELDS},
+    "notebook": _FIELDS.keys() - {"nodes", "allow-oom-kills"},
+    "release": {"with", "python", "as-of", "image"},
+}
 """What counts for each kind. An endpoint must not hold the GPUs that a training needs."""
 
 

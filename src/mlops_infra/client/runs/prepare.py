@@ -6,7 +6,7 @@ import os
 import posixpath
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
@@ -24,7 +24,10 @@ from mlops_infra.client.project.ignore_files import unsaved_patterns, unsent_pat
 from mlops_infra.client.project.laptop_paths import notices_about_paths
 from mlops_infra.client.project.laptop_tools import notices_about_tools
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
+from mlops_infra.client.project.shell_commands import certain_calls
 from mlops_infra.client.project.sources import is_file
+from mlops_infra.client.project.torchrun import one_node_tags, refuse_separate_trainings
+from mlops_infra.client.project.trainer import notices_about_trainer
 from mlops_infra.client.project.tree import Tree, read_tree
 from mlops_infra.client.project.typed_command import for_gpus, understood
 from mlops_infra.client.project.unreachable import unreachable
@@ -46,6 +49,7 @@ from mlops_infra.common.sizes import size_text
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.jobs import PARENT
 from mlops_infra.pod.contract.names import PYTHON_LOCK
+from mlops_infra.pod.contract.oom_kills import tags_below
 from mlops_infra.pod.contract.recipe import Needs, Recipe
 from mlops_infra.pod.contract.stored_inputs import MODEL_FOLDER, MODEL_PREFIX, MODEL_VARIABLE
 from mlops_infra.pod.jobs.children import locks_of, without_origin
@@ -139,6 +143,8 @@ def submission_of_tree(
     tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees", secret=env_files.paths)
     command = understood(typed, tree, has_own_image=bool(recipe.image))
     recipe = replace(recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say))
+    recipe = replace(recipe, tags=recipe.tags | one_node_tags(certain_calls(tree, recipe.command)))
+    refuse_separate_trainings(recipe)
     for notice in notices_about(tree, command.words, with_outputs=is_release, passed=env_files.paths):
         say(notice)
     has_model = any(package.startswith("models:") for package in packages)
@@ -159,7 +165,7 @@ def submission_of_tree(
             name_missing_imports(tree, command.words, plan, say)
         recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
     recipe = replace(recipe, tags=recipe.tags | tags_for_inheriting(tree, packages, recipe))
-    for notice in (*notices_about_paths(tree, recipe), *notices_about_tools(tree, recipe), *unreachable(tree, recipe)):
+    for notice in _notices_about_program(tree, recipe):
         say(notice)
     if env_files.paths:
         for notice in notices_about_readers(tree, recipe.command):
@@ -168,6 +174,7 @@ def submission_of_tree(
     usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
     if outer:
         usual_experiment = around.experiment
+        recipe = replace(recipe, tags=tags_below(around, recipe))
         origin = origin or {key: value for key, value in around.tags.items() if ".git." in key}
         if recipe.needs:
             locks = locks_of(session.tracking, outer.artifacts)
@@ -199,6 +206,14 @@ def submission_of_tree(
         calls_mlops=calls_mlops(tree, command.words),
         command_with_values=command_with_values,
     )
+
+
+def _notices_about_program(tree: Tree, recipe: Recipe) -> Iterator[str]:
+    yield from notices_about_paths(tree, recipe)
+    yield from notices_about_tools(tree, recipe)
+    yield from unreachable(tree, recipe)
+    if recipe.kind == "run":
+        yield from notices_about_trainer(tree, recipe.command)
 
 
 def _with_model(  # noqa: PLR0917
@@ -256,6 +271,8 @@ def submission_of_run(session: Session, run: Run, options: Options, say: Callabl
         refuse_deleted_image(session, recipe.image, run.id)
     elif recipe.image:
         say(f"{run.id} has not noted the digest of {recipe.image}, so this runs what that tag names now")
-    repeated = replace(recipe, **options.limits(), tags=without_origin(recipe.tags) | {"mlops.repeats": run.id})
+    tags = without_origin(recipe.tags) | options.tags() | {"mlops.repeats": run.id}
+    repeated = replace(recipe, **options.limits(), tags=tags)
+    refuse_separate_trainings(repeated)
     locks = locks_of(session.tracking, run.artifacts)
     return Submission(session, replace(repeated, name=options.name or recipe.name), locks=locks, say=say)

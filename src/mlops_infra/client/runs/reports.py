@@ -15,16 +15,17 @@ from mlops_infra.client.runs.runs import Run, all_runs, find_run, own_jobs, run_
 from mlops_infra.client.runs.save_status import final_state
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import UnreachableError
-from mlops_infra.pod.common.metric_names import programs_metrics
+from mlops_infra.pod.common.metric_names import programs_metrics, with_training
 from mlops_infra.pod.common.tracking import Tracking, experiment_ids, metric_value, tags_of
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.jobs import ID, PARENT_TAG
+from mlops_infra.pod.contract.jobs import ID, PARENT_TAG, TRAINING_TAG
 from mlops_infra.pod.jobs.trials import runs_tagged
 
 LOG_LINES = 20
 LONGEST_LINE = 300
 _LOG_BYTES = 2**17
 _MOST_MLFLOW_RUNS = 20
+_MOST_TRAININGS = 1000
 _EACH = "mlops.each."
 
 
@@ -55,6 +56,21 @@ def mlflow_runs_of(tracking: Tracking, experiments: Sequence[str], run: Run) -> 
     return found
 
 
+def later_trainings_of(tracking: Tracking, experiments: Sequence[str], run: Run) -> list[Json]:
+    """Returns the MLflow runs of the second and all further trainings of a run's command, in their order."""
+    condition = f"tags.`mlops.id` = '{run.id}' and tags.`{TRAINING_TAG}` like '%'"
+    found = search_runs(tracking, experiments, condition, _MOST_TRAININGS)
+    return [recorded for recorded in reversed(found) if TRAINING_TAG in tags_of(recorded)]
+
+
+def _parameters_of(recorded: Json) -> dict[str, str]:
+    return {logged["key"]: logged["value"] for logged in recorded["data"].get("params", ())}
+
+
+def _metrics_of(recorded: Json) -> dict[str, float]:
+    return programs_metrics({one["key"]: metric_value(one) for one in recorded["data"].get("metrics", ())})
+
+
 def reports_of(session: Session, runs: Sequence[Run]) -> list[Report]:
     experiments = experiment_ids(session.tracking)
 
@@ -62,16 +78,27 @@ def reports_of(session: Session, runs: Sequence[Run]) -> list[Report]:
         parameters: dict[str, str] = {}
         metrics: dict[str, float] = {}
         found = mlflow_runs_of(session.tracking, experiments, run)
-        known = {recorded["info"]["run_id"] for recorded in found}
+        trainings = []
+        # The search above has only the newest runs.
+        if len(found) >= _MOST_MLFLOW_RUNS or any(TRAINING_TAG in tags_of(recorded) for recorded in found):
+            trainings = later_trainings_of(session.tracking, experiments, run)
+        known = {recorded["info"]["run_id"] for recorded in (*found, *trainings)}
         # Its own values count most, and then the newest.
         found.reverse()
         for recorded in sorted(found, key=lambda recorded: recorded["info"]["run_id"] == run.run):
             tags = tags_of(recorded)
+            if TRAINING_TAG in tags:
+                continue
             if tags.get("mlflow.parentRunId") in known:
                 continue  # A trial or a fold is not the result.
             parameters |= {tag.removeprefix(_EACH): tags[tag] for tag in tags if tag.startswith(_EACH)}
-            parameters |= {logged["key"]: logged["value"] for logged in recorded["data"].get("params", ())}
-            metrics |= programs_metrics({one["key"]: metric_value(one) for one in recorded["data"].get("metrics", ())})
+            parameters |= _parameters_of(recorded)
+            metrics |= _metrics_of(recorded)
+        for recorded in trainings:
+            number = tags_of(recorded)[TRAINING_TAG]
+            changed = dict(_parameters_of(recorded).items() - parameters.items())
+            parameters = with_training(parameters, changed, number)
+            metrics = with_training(metrics, _metrics_of(recorded), number)
         if run.has_ended:
             run = final_state(session, run)[0]
         return Report(run, dict(sorted(parameters.items())), dict(sorted(metrics.items())))

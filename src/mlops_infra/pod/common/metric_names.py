@@ -1,9 +1,12 @@
-"""Tells the system metrics that the agent logs to MLflow from those of a program."""
+"""The names of a run's metrics: which of them are the agent's, and how those of several trainings are told apart."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from typing import TypeVar
+
+_Value = TypeVar("_Value")
 
 ONLY_OF_MLFLOW = "disk_usage_percentage"
 """A system metric that MLflow's own monitor logs, and the agent does not."""
@@ -18,3 +21,14 @@ def programs_metrics(metrics: Mapping[str, float]) -> dict[str, float]:
     if f"system/{ONLY_OF_MLFLOW}" in metrics:
         return dict(metrics)
     return {key: value for key, value in metrics.items() if not _OF_THE_AGENT.fullmatch(key)}
+
+
+def with_training(earlier: Mapping[str, _Value], values: Mapping[str, _Value], number: str) -> dict[str, _Value]:
+    """Returns the metrics or parameters of a command with those of a later training. No earlier value is replaced."""
+    merged = dict(earlier)
+    for name, value in values.items():
+        if name in earlier:
+            merged[f"{name} (training {number})"] = value
+        else:
+            merged[name] = value
+    return merged

@@ -12,6 +12,8 @@ PARENT, SCHEDULE = "mlops/parent", "mlops/schedule"
 """The labels of a Job with the id of the run that has started it, and with the name of the schedule behind that."""
 PARENT_TAG, SCHEDULE_TAG = "mlops.parent", "mlops.schedule"
 """The same as tags of a recipe."""
+TRAINING_TAG = "mlops.training"
+"""The tag of the MLflow run of a command's later training, with its number from 2 on."""
 STARTS = "mlops/starts"
 """The label of a starter's Job and pod, with the name of its schedule."""
 TIMED_OUT = 124

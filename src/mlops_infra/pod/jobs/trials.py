@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from mlops_infra.common.json_types import Json
-from mlops_infra.pod.common.metric_names import programs_metrics
+from mlops_infra.pod.common.metric_names import programs_metrics, with_training
 from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, experiment_ids, listed_in_pages, metric_value, tags_of
-from mlops_infra.pod.contract.jobs import PARENT_TAG
+from mlops_infra.pod.contract.jobs import PARENT_TAG, TRAINING_TAG
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.jobs.children import derived_id
 
@@ -70,7 +70,10 @@ def read_trials(tracking: Tracking, sweep_id: str, all_values: Sequence[dict[str
         if not (trial := trials.get(tags.get("mlops.id", ""))):
             continue
         metrics = {metric["key"]: metric_value(metric) for metric in run["data"].get("metrics", ())}
-        trial = replace(trial, metrics=trial.metrics | programs_metrics(metrics))
+        if TRAINING_TAG in tags:
+            trial = replace(trial, metrics=with_training(trial.metrics, programs_metrics(metrics), tags[TRAINING_TAG]))
+        else:
+            trial = replace(trial, metrics=trial.metrics | programs_metrics(metrics))
         if "mlops.kind" in tags:
             exit_code = int(tags[EXIT_CODE]) if EXIT_CODE in tags else None
             trial = replace(trial, state=_STATES.get(run["info"]["status"], "running"), exit_code=exit_code)

@@ -40,12 +40,15 @@ class Monitor:
         self._sampler = Sampler(program, order.recipe.gpus)
         self._idle = IdleGpus(order.recipe, say)
         self._kills = MemoryKills(order.recipe.memory, say)
-        self._summary = Summary(order.recipe, shares_gpu=order.placement.resource.endswith(".shared"))
+        self._shares_gpu = order.placement.resource.endswith(".shared")
+        self._summary = Summary(order.recipe, shares_gpu=self._shares_gpu)
         self._metrics = SystemMetrics(self._tracking, order.identity.run, job.rank if job.size > 1 else None)
         self._lock = Lock()
         self._idle_limit = 0
         self._count = 0
         self._noted: Load | None = None
+        self.busy_samples = 0
+        """The number of measurements so far in which the program has computed."""
 
     def start(self) -> None:
         Thread(target=self._measure_until_end, daemon=True).start()
@@ -82,6 +85,8 @@ class Monitor:
             self._summary.add(sample)
             self._idle.add(sample, self._idle_limit)
         self._count += 1
+        if sample.is_busy(shares_gpu=self._shares_gpu):
+            self.busy_samples += 1
         with suppress(RequestError):
             self._note(sample)
         self._tracking.log_in(present_login())

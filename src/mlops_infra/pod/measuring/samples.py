@@ -13,6 +13,8 @@ from mlops_infra.pod.contract.load import GpuLoad
 
 NETWORK = Path("/proc/net/dev")
 """The counters of the pod, which both containers share."""
+_BUSY_CPUS = 0.05
+"""Jupyter with an open tab and an idle kernel takes far less."""
 _DOWNLOAD = 50_000
 """Bytes a second. The answers of the API and of MLflow to the agent are far fewer."""
 _ACKNOWLEDGEMENTS = 0.05
@@ -32,6 +34,12 @@ class Sample:
     may_be_fetching: bool = False
     """False if it has been seen neither to download nor to install packages since the last sample."""
     memory_kills: int | None = None
+
+    def is_busy(self, *, shares_gpu: bool) -> bool:
+        """Whether the program has computed. The load of a time-sliced GPU may be that of its other holders."""
+        if self.cpus is not None and self.cpus >= _BUSY_CPUS:
+            return True
+        return not shares_gpu and any(gpu.load for gpu in self.gpus)
 
 
 class Sampler:

@@ -23,13 +23,16 @@ class IdleWatch:
         self._activity: object = None
         self._since = time.monotonic()
 
-    def check(self) -> None:
-        """Ends the notebook if it is idle. A running cell, output in a terminal, a changed file and SSH are use."""
+    def check(self, busy_samples: int) -> None:
+        """Ends the notebook if it is idle. `busy_samples` counts the measurements in which it has computed.
+
+        Computing, a running cell, output in a terminal, a changed file and SSH are use.
+        """
         with suppress(RequestError, OSError):
             sessions = [*self._jupyter.call("GET", "kernels"), *self._jupyter.call("GET", "terminals")]
             paths = (*self._folder.rglob("*"), *CONTROL.glob("ssh"))
             changed = max((path.lstat().st_mtime for path in paths), default=0)
-            activity = changed, [session["last_activity"] for session in sessions]
+            activity = busy_samples, changed, [session["last_activity"] for session in sessions]
             if activity != self._activity or any(session.get("execution_state") == "busy" for session in sessions):
                 self._activity, self._since = activity, time.monotonic()
             elif time.monotonic() - self._since >= self._seconds:

@@ -1,0 +1,28 @@
+"""Says before a run that its Trainer of Hugging Face would not resume after a restart, which deletes checkpoints."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from mlops_infra.client.project.files import lenient_text_of, scripts_among
+from mlops_infra.client.project.shell_commands import certain_calls
+from mlops_infra.client.project.tree import Tree
+from mlops_infra.pod.common.known_failures import RESUMING_TRAINER
+
+_USES_LIBRARY = re.compile(r"(?m)^\s*(from|import) (transformers|trl|sentence_transformers)\b")
+_CREATES_TRAINER = re.compile(r"Trainer\(")
+_NEEDS_NOTHING = re.compile(r"""resume_from_checkpoint|get_last_checkpoint|save_strategy *= *["']no["']""")
+
+
+def notices_about_trainer(tree: Tree, command: Sequence[str]) -> Iterator[str]:
+    """Yields a notice for each script of the command that starts its Trainer at step 0 every time."""
+    words = [word for call in certain_calls(tree, command) for word in call.words]
+    for script in scripts_among(tree, words, ".py"):
+        code = re.sub(r"(?m)^\s*#.*", "", lenient_text_of(tree, script))
+        has_trainer = _USES_LIBRARY.search(code) and _CREATES_TRAINER.search(code) and ".train()" in code
+        if has_trainer and not _NEEDS_NOTHING.search(code):
+            yield (
+                f"after a restart or --resume, the Trainer in {script} begins at step 0, "
+                f"and may delete its checkpoints. {RESUMING_TRAINER}"
+            )
