@@ -196,7 +196,7 @@ def test_a_users_program_lacks_the_archive_and_cannot_change_our_compiled_files(
 def test_the_hook_for_mlflow_is_copied_out_of_the_archive(tmp_path):
     (tmp_path / "lib/python3.12/site-packages/mlflow").mkdir(parents=True)
     module = "mlops_infra.pod.install.mlflow_runs"
-    code = f"import pathlib, {module} as runs; runs.allow_own_runs(pathlib.Path(), 'r', '1')"
+    code = f"import pathlib, {module} as runs; runs.hook_environment(pathlib.Path(), pathlib.Path(), 'r', '1')"
     mounted(with_probe(code, module), tmp_path)
     run_in_pod(shipping.command("probe"), tmp_path)
     (copy,) = tmp_path.rglob("_mlops_mlflow.py")

@@ -63,10 +63,11 @@ def test_the_gpus_of_another_machine_are_not_chosen(platform, client, visible, i
 
 
 @pytest.mark.parametrize(("gpus", "is_set"), [(1, True), (2, False)])
-def test_local_rank_is_set_only_for_one_gpu(platform, client, monkeypatch, gpus, is_set):
+def test_local_rank_is_set_only_for_one_gpu(platform, client, monkeypatch, tmp_path, gpus, is_set):
     run = client.run(["echo rank=$LOCAL_RANK"], replace(IN_IMAGE, gpus=gpus))
     platform.run_pod(run)
     platform.agent.job.size = 2
+    monkeypatch.setattr("mlops_infra.pod.agent.CONTROL", tmp_path)
     assert ("LOCAL_RANK" in platform.agent.start_script("10.0.0.1", is_new=True)) == is_set
 
 
