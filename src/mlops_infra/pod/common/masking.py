@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 MASK = b"***"
@@ -11,6 +12,8 @@ _SHORTEST = 8
 """A shorter value would be found in many texts by chance."""
 _SMALLEST_BUFFER = 512
 """A shorter piece ends where the program has ended it."""
+_FEW = 32
+"""For so many secrets, a search for each one is faster than an index."""
 
 
 def secrets_among(names: Iterable[str], variables: Mapping[str, str]) -> dict[str, bytes]:
@@ -54,17 +57,61 @@ def masked(pieces: Iterable[bytes], secrets: Collection[bytes], *, is_interactiv
 
     In interactive output only the end of a full buffer waits, and never a prompt or the echo of a key.
     """
+    index = _Index(secrets)
     held = b""
     for piece in pieces:
-        text = mask_secrets(held + piece, secrets)
+        candidates = index.candidates_in(held + piece)
+        text = mask_secrets(held + piece, candidates)
         end = len(text)
         if not is_interactive or held or len(piece) >= _SMALLEST_BUFFER:
-            end = min((_start_of_cut(secret, text) for secret in secrets), default=end)
+            end = min((_start_of_cut(secret, text) for secret in candidates), default=end)
         held = text[end:]
         if end:
             yield text[:end]
     if held:
         yield held
+
+
+class _Index:
+    """Finds the few secrets that a text may contain, in a time that does not depend on how many there are.
+
+    It reads the text as words of 8 bytes. Wherever a secret of 15 bytes or more begins, one of these words starts
+    within the secret's first 8 bytes, and ends inside it. Shorter secrets are found by words of 4 bytes.
+    """
+
+    def __init__(self, secrets: Collection[bytes]) -> None:
+        self._sorted = sorted(secrets)
+        self._unindexed: set[bytes] = set()
+        self._by_word: dict[int, dict[int, list[bytes]]] = {}
+        """By the size of a word, and then by the word, the secrets that have it near their start."""
+        for secret in secrets:
+            if len(secrets) <= _FEW or len(secret) < _SHORTEST:
+                self._unindexed.add(secret)
+                continue
+            size = 8 if len(secret) >= 15 else 4
+            by_word = self._by_word.setdefault(size, {})
+            for start in range(size):
+                by_word.setdefault(_words_of(secret[start : start + size], size)[0], []).append(secret)
+
+    def candidates_in(self, text: bytes) -> set[bytes]:
+        """Returns all secrets that the text contains, and enough others to tell where an unfinished one begins."""
+        found = set(self._unindexed)
+        if not self._by_word:
+            return found
+        for size, by_word in self._by_word.items():
+            for word in by_word.keys() & _words_of(text, size):
+                found.update(by_word[word])
+        # The words miss a secret of which the text has fewer than 15 bytes.
+        for length in range(1, 15):
+            position = bisect_left(self._sorted, text[-length:])
+            if position < len(self._sorted) and self._sorted[position].startswith(text[-length:]):
+                found.add(self._sorted[position])
+        return found
+
+
+def _words_of(text: bytes, size: int) -> memoryview:
+    whole = memoryview(text)[: len(text) - len(text) % size]
+    return whole.cast("Q") if size == 8 else whole.cast("I")
 
 
 def _start_of_cut(secret: bytes, text: bytes) -> int:
