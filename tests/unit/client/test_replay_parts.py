@@ -139,6 +139,13 @@ def test_a_file_of_checks_gives_the_same_requests_however_it_is_saved(write, con
     assert [(request.path, json.loads(request.body)) for request in requests] == list(zip(paths, BODIES, strict=True))
 
 
+def test_a_body_of_a_check_is_sent_as_it_is_written(write):
+    body = '{"inputs":[1e9,"привет"], "body": "}"}'
+    content = f'{body}\n[ {body} , {{ "body" : {body}, "path": "/predict" }} ]'
+    requests = map(Request.from_json, json.loads(read_checks("c", write({"c": content}), "loan", "model")))
+    assert [request.body.decode() for request in requests] == [body] * 3
+
+
 @pytest.mark.parametrize(
     ("content", "said"),
     [
@@ -150,7 +157,11 @@ def test_a_file_of_checks_gives_the_same_requests_however_it_is_saved(write, con
         ('{"path": "http://a.test/"}', "no valid path"),
         ('{"path": "/", "headers": {}}', "other fields"),
         ('{"path": "/é"}'.encode("latin-1"), "not UTF-8"),
-        pytest.param('{"path": "/"}\n' * 201, "has 201 requests", id="many"),
+        pytest.param('{"path": "/"}\n' * 201, "more than 200 requests", id="many"),
+        pytest.param("[" + '{"path": "/"},' * 201 + "unread", "more than 200 requests", id="many items"),
+        ('[{"path": "/"},]', "not JSON from line 1"),
+        ('[{"path": "/"} {"path": "/"}]', "not JSON from line 1"),
+        ('[{"path": "/"}', "not JSON from line 1"),
         pytest.param(" " * 9 * 2**20, "larger than 8 MiB", id="large"),
     ],
 )

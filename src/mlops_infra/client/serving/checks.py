@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 from mlops_infra.client.project.decoding import decode
@@ -22,25 +22,28 @@ _PATH_BY_FIELD = {"messages": CHAT, "prompt": COMPLETIONS, "documents": RERANK, 
 _WITH_PATH = 'Write a request as {"path": "/predict", "body": {…}}, or as {"path": "/items?id=1"} for a GET.'
 _AS_BODY = 'Write the body of each request on a line, such as {"inputs": [[1.5, 2]]}.'
 _NEXT_VALUE = re.compile(r"\S")
+_SPACE = re.compile(r"\s*")
+_BETWEEN_MEMBERS = re.compile(r"[\s,:]*")
+_DECODER = json.JSONDecoder()
 
 
 def read_checks(name: str, folder: Path, endpoint: str, program: Program) -> bytes:
     """Returns the requests as a release reads them. Raises InfraError, whose text shows none of them."""
-    requests = []
-    for place, value in _values_in(_text_of(name, folder), name):
+    requests: list[Request] = []
+    for place, value, written in _values_in(_text_of(name, folder), name):
+        if len(requests) == _MOST_REQUESTS:
+            remedy = f"Keep at most {_MOST_REQUESTS}. A request to a model may have many rows."
+            raise UsageError(f"--check: {name} has more than {_MOST_REQUESTS} requests", remedy=remedy)
         where = f"{place} of {name}"
         if not isinstance(value, dict):
             raise UsageError(f"--check: {where} is not an object", remedy=_WITH_PATH if program == "http" else _AS_BODY)
         if "path" in value:
-            requests.append(_request_of(value, where))
+            requests.append(_request_of(value, written, where))
         else:
             path = _path_for(value, where, endpoint, program)
-            requests.append(Request(path, json.dumps(value).encode(), origin=where))
+            requests.append(Request(path, written.encode(), origin=where))
     if not requests:
         raise UsageError(f"--check: {name} has no request", remedy=_WITH_PATH if program == "http" else _AS_BODY)
-    if len(requests) > _MOST_REQUESTS:
-        remedy = f"Keep at most {_MOST_REQUESTS}. A request to a model may have many rows."
-        raise UsageError(f"--check: {name} has {len(requests)} requests", remedy=remedy)
     return json.dumps([request.to_json() for request in requests]).encode()
 
 
@@ -56,8 +59,8 @@ def _text_of(name: str, folder: Path) -> str:
     return decode(content, name)
 
 
-def _values_in(text: str, name: str) -> Iterator[tuple[str, object]]:
-    """Yields the values of JSON or JSON Lines, or the items of their lists, each with its place."""
+def _values_in(text: str, name: str) -> Iterator[tuple[str, object, str]]:
+    """Yields the values of JSON or JSON Lines, or the items of their lists, each between its place and its text."""
     end = 0
     line = 1
     counted = 0
@@ -65,17 +68,53 @@ def _values_in(text: str, name: str) -> Iterator[tuple[str, object]]:
         line += text.count("\n", counted, start.start())
         counted = start.start()
         try:
-            value, end = json.JSONDecoder().raw_decode(text, start.start())
+            if start[0] == "[":
+                end = yield from _items_in(text, start.end())
+            else:
+                value, end = _DECODER.raw_decode(text, start.start())
+                yield f"line {line}", value, text[start.start() : end]
         except (ValueError, RecursionError) as error:
             details = str(error) if isinstance(error, json.JSONDecodeError) else "It is too deep or too long."
             remedy = "Save the requests as a JSON list, or one on each line."
             raise UsageError(
                 f"--check: {name} is not JSON from line {line} on", details=details, remedy=remedy
             ) from None
-        if isinstance(value, list):
-            yield from ((f"item {number}", item) for number, item in enumerate(value, 1))
-        else:
-            yield f"line {line}", value
+
+
+def _items_in(text: str, position: int) -> Generator[tuple[str, object, str], None, int]:
+    """Reads a list item by item, from behind its bracket, and returns where it ends. Raises ValueError."""
+    position = _end_of(_SPACE, text, position)
+    number = 0
+    while not text.startswith("]", position):
+        if number:
+            if not text.startswith(",", position):
+                raise json.JSONDecodeError("Expecting ',' delimiter", text, position)
+            position = _end_of(_SPACE, text, position + 1)
+        item, end = _DECODER.raw_decode(text, position)
+        number += 1
+        yield f"item {number}", item, text[position:end]
+        position = _end_of(_SPACE, text, end)
+    return position + 1
+
+
+def _written_body(request: str) -> str:
+    """Returns the text of the member `body` in a valid JSON object. Written anew, it could be several times as long."""
+    body = ""
+    position = _end_of(_SPACE, request, 1)
+    while request[position] != "}":
+        key, end = _DECODER.raw_decode(request, position)
+        start = _end_of(_BETWEEN_MEMBERS, request, end)
+        _, end = _DECODER.raw_decode(request, start)
+        if key == "body":
+            body = request[start:end]
+        position = _end_of(_BETWEEN_MEMBERS, request, end)
+    return body
+
+
+def _end_of(optional: re.Pattern[str], text: str, position: int) -> int:
+    found = optional.match(text, position)
+    assert found
+    return found.end()
 
 
 def _path_for(body: Json, where: str, endpoint: str, program: Program) -> str:
@@ -96,7 +135,7 @@ def _path_for(body: Json, where: str, endpoint: str, program: Program) -> str:
     raise UsageError(f"--check: {where} has no path", remedy=_WITH_PATH)
 
 
-def _request_of(value: Json, where: str) -> Request:
+def _request_of(value: Json, written: str, where: str) -> Request:
     if value.keys() - {"path", "method", "body"}:
         raise UsageError(f"--check: {where} has other fields than path, method and body", remedy=_WITH_PATH)
     path = value["path"]
@@ -106,5 +145,4 @@ def _request_of(value: Json, where: str) -> Request:
     method = str(value.get("method", "POST" if "body" in value else "GET")).upper()
     if method not in _METHODS:
         raise UsageError(f"--check: {where} has an unknown method", remedy=f"Give one of {', '.join(_METHODS)}.")
-    body = json.dumps(value["body"]).encode() if "body" in value else b""
-    return Request(path, body, method=method, origin=where)
+    return Request(path, _written_body(written).encode(), method=method, origin=where)
