@@ -90,7 +90,13 @@ def test_an_endpoint_is_named_and_gets_the_value_with_keep(platform, client):
 
 @pytest.mark.parametrize(
     ("piped", "value"),
-    [(b"s3cr3t\n", "s3cr3t"), ("s3cr3t\r\n".encode("utf-16"), "s3cr3t"), (b"s3cr3t\nkey\n", "s3cr3t\nkey\n")],
+    [
+        (b"s3cr3t\n", "s3cr3t"),
+        (b"\ts3cr3t \r\n \r\n", "s3cr3t"),
+        (b"s3cr3t ", "s3cr3t"),
+        ("s3cr3t\r\n".encode("utf-16"), "s3cr3t"),
+        (b"s3cr3t\nkey\n", "s3cr3t\nkey\n"),
+    ],
 )
 def test_a_piped_value_is_stored_and_never_shown(platform, client, monkeypatch, capsys, piped, value):
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(piped)))
@@ -100,6 +106,12 @@ def test_a_piped_value_is_stored_and_never_shown(platform, client, monkeypatch, 
     assert main.run(["secret", "--json"]) == 0
     assert "s3cr3t" not in "".join(capsys.readouterr())
     assert values_in(platform.kubernetes["secrets/mlops-stored-secrets"])["TOKEN"].value == value
+
+
+def test_a_large_secret_is_refused_for_its_size(client, monkeypatch, capsys):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(("a" + "é" * 2**20).encode())))
+    assert main.run(["secret", "set", "TOKEN"]) == 64
+    assert "The value of TOKEN has more than 127" in capsys.readouterr().err
 
 
 @pytest.fixture

@@ -43,7 +43,7 @@ def secret(
     client = shared.client(screen)
     if action == "set":
         check_name(name)
-        client.set_secret(name, _read_value(f"The value of {name}"))
+        client.set_secret(name, _read_value(f"The value of {name}", screen))
     elif action == "remove":
         client.remove_secret(name, in_use=in_use)
         screen.say(f"the secret {name} is removed")
@@ -72,7 +72,7 @@ def webhook(
     client = shared.client(screen)
     if action == "set":
         check_name(name)
-        client.set_webhook(name, _read_value(f"The URL of {name}"))
+        client.set_webhook(name, _read_value(f"The URL of {name}", screen))
     elif action == "test":
         client.test_webhook(name)
     elif action == "remove":
@@ -97,17 +97,29 @@ def _check_words(context: typer.Context, action: str, name: str) -> None:
         raise UsageError("The name is missing", remedy=f"{context.command_path} {action} NAME")
 
 
-def _read_value(what: str) -> str:
-    """Returns what is typed or piped. A single line loses its end, and a file of several, such as a key, keeps it."""
+def _read_value(what: str, screen: Screen) -> str:
+    """Returns what is typed or piped. A single line loses the spaces around it, and a file of several stays whole."""
     from getpass import getpass
 
+    from mlops_infra.client.base.team_values import LARGEST_VARIABLE
     from mlops_infra.client.project.decoding import decode
+    from mlops_infra.common.sizes import size_text
 
     if sys.stdin.isatty():
         try:
-            return getpass(f"{what} (one line, not shown): ")
+            text = getpass(f"{what} (one line, not shown): ")
         except EOFError:
             return ""
-    content = sys.stdin.buffer.read(_MOST_READ)
-    text = decode(content, "Standard input")
-    return text if "\n" in text.rstrip("\n") else text.rstrip("\n")
+    else:
+        content = sys.stdin.buffer.read(_MOST_READ + 1)
+        if len(content) > _MOST_READ:
+            remedy = "Give only the secret itself, and put large files into S3."
+            raise UsageError(f"{what} has more than {size_text(LARGEST_VARIABLE)}", remedy=remedy)
+        text = decode(content, "Standard input")
+    value = text.strip()
+    if "\n" in value:
+        return text
+    if value != text.rstrip("\n"):
+        # Windows' `echo` and pasting add them, and no command can show a stored value.
+        screen.say("the spaces around the value are removed")
+    return value
