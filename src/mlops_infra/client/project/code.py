@@ -30,6 +30,7 @@ class Code:
     """A tree as packs and their list. The same files always give the same ones."""
 
     def __init__(self, tree: Tree) -> None:
+        self.tree = tree
         self.files = tree.files
         self._parts: dict[str, list[Part]] = {}
         pieces: dict[str, list[Piece]] = {name: [] for name in tree.files}

@@ -1,6 +1,7 @@
 """`mlops exec`: sends the project's changes to a notebook, and runs a command there.
 
-With an open connection it asks the platform only whether the grant still holds, and imports little.
+With an open connection it asks the platform only whether the grant still holds, and for the notebook's secrets
+if files have changed. It imports little.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from mlops_infra.client.base.session import ForbiddenError, Session
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.project.typed_command import understood
 from mlops_infra.client.runs.exec_channel import Connection, Receiver
+from mlops_infra.client.runs.exec_secrets import refuse_leaks_in_changes
 from mlops_infra.client.runs.exec_sync import Record, send_changes
 from mlops_infra.client.runs.pod_access import may_use
 from mlops_infra.errors import ExitCode
@@ -59,6 +61,7 @@ def execute(
 
             record = first_record(session, connection.id, tree, say, overwrite=overwrite)
         command = understood(typed, tree, has_own_image=record.has_own_image)
+        refuse_leaks_in_changes(session, connection.id, tree, record)
         send_changes(tree, record, receiver, say, overwrite=overwrite)
         has_terminal = sys.stdin.isatty() and sys.stdout.isatty()
         shell = connection.ssh("-t" if has_terminal else "-T", "-oLogLevel=QUIET")

@@ -18,6 +18,7 @@ from mlops_infra.client.base.room import Taken, platform_requests, refuse_withou
 from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
 from mlops_infra.client.base.team_values import read_values
 from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.secret_leaks import DECLARED, refuse_leaks, secrets_to_find
 from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
 from mlops_infra.client.runs.images import digest_of
 from mlops_infra.client.runs.inside import ClientArchive, works_with
@@ -99,6 +100,28 @@ class Submission:
 
     def __post_init__(self) -> None:
         self.session.refuse_old_platform()
+        self._refuse_leaks()
+
+    def keep_secrets(self, values: Mapping[str, str]) -> None:
+        """Replaces `kept_secrets`. Raises InfraError if a file of new code has one of them."""
+        if values != self.kept_secrets:
+            self.kept_secrets = values
+            self._refuse_leaks()
+
+    def _refuse_leaks(self) -> None:
+        """Raises InfraError if new code has a usual file of secrets, or the value of a secret or of the login."""
+        if not self.code:
+            return
+        variables = {**self.session.login.variables, **self.recipe.env, **self.kept_secrets}
+        for name in self.recipe.secrets:
+            # A missing secret is reported when the run starts.
+            with suppress(UsageError):
+                variables[name] = self._secret_value(name)
+        refuse_leaks(self.code.tree, self.code.files, secrets_to_find(variables, self._declared_secrets()))
+
+    def _declared_secrets(self) -> list[str]:
+        """Returns those of --secret. The others are from an --env-file or an earlier version, and may be settings."""
+        return [name for name in self.recipe.secrets if name not in self.kept_secrets]
 
     def add_client(self) -> None:
         """Lets `mlops` work inside the run. Raises UsageError where it cannot."""
@@ -402,12 +425,10 @@ class Submission:
         session, name = self.session, job["metadata"]["name"]
         logins = login_for(session, self.recipe)
         add_ticket(job, logins.get(TICKET_VARIABLE, ""))
+        secret = manifest("Secret", name, stringData={**logins, **more_secrets, **self.secret_entries()})
+        secret["metadata"]["annotations"] = {DECLARED: " ".join(self._declared_secrets())}
         try:
-            session.api(
-                "POST",
-                "secrets",
-                manifest("Secret", name, stringData={**logins, **more_secrets, **self.secret_entries()}),
-            )
+            session.api("POST", "secrets", secret)
             created = self._post_job(job)
             owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": created["metadata"]["uid"]}
             session.api("PATCH", f"secrets/{name}", {"metadata": {"ownerReferences": [owner]}})

@@ -155,7 +155,7 @@ class NewVersion:
             )
             if endpoint.sticky is None:
                 serving = _sticky_if_needed(serving, submission)
-        submission.kept_secrets = kept_secrets
+        submission.keep_secrets(kept_secrets)
         submission.locks = {**submission.locks, **checks}
         tags = submission.recipe.tags | env_files.tags(kept_settings) | {ENDPOINT_TAG: name}
         submission.recipe = replace(submission.recipe, tags=tags)
