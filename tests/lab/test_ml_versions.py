@@ -11,6 +11,7 @@ pytestmark = [
     pytest.mark.timeout(1800),
     pytest.mark.covers(
         "client/serving/masked_log.py",
+        "pod/common/portable_python.py",
         "pod/masked_program.py",
         "client/serving/identity.py",
         "client/serving/rollback.py",

@@ -8,6 +8,7 @@ import pytest
 from stand_in_hub import COMMIT, GIB, gguf, prepared, stand_in_hub  # noqa: F401 - a fixture
 
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
+from mlops_infra.client.serving.masked_log import names_and_command
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
@@ -23,7 +24,9 @@ def test_safetensors_on_gpus_run_on_vllm_from_a_pinned_copy(hub, client):
     copied = version.submission.recipe.weights
     assert (copied.commit, [*copied.sizes]) == (COMMIT, ["config.json", "model.safetensors"])
     assert (deployment["metadata"]["name"], deployment["spec"]["replicas"]) == ("serve-chat-1b", 1)
-    assert program["command"][:3] == ["vllm", "serve", "/models/org/Chat-1B"] and "4096" in program["command"]
+    masked, command = names_and_command(program)
+    assert command[:3] == ["vllm", "serve", "/models/org/Chat-1B"] and "4096" in command
+    assert "AWS_SECRET_ACCESS_KEY" in masked
     assert program["command"][-1] == "chat-1b" and "chat-1b" not in version.submission.recipe.command
     helper = deployment["spec"]["template"]["spec"]["containers"][2]
     assert version.plan().has_engine and '"model_name": "org/Chat-1B"' in helper["command"][-1]

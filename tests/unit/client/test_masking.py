@@ -2,6 +2,7 @@
 
 import base64
 import json
+import random
 import signal
 import subprocess
 import sys
@@ -10,7 +11,8 @@ from pprint import pformat
 import pytest
 
 from mlops_infra.client.serving.masked_log import mask_log
-from mlops_infra.pod import masked_program, shipping
+from mlops_infra.pod import fetch, masked_program, shipping
+from mlops_infra.pod.common import portable_python
 from mlops_infra.pod.common.masking import mask_secrets, masked, printed_forms
 from mlops_infra.pod.jobs.objects import programs
 
@@ -25,6 +27,16 @@ def test_a_secret_is_masked_wherever_a_buffer_ends(cut):
 
 def test_a_secret_that_is_written_byte_by_byte_is_masked():
     assert b"".join(masked((bytes([byte]) for byte in b"is " + SECRET + b", yes"), [SECRET])) == b"is ***, yes"
+
+
+@pytest.mark.parametrize("size", [1, 7, 13, 64, 1001])
+def test_each_of_many_secrets_is_masked_at_any_place_and_across_buffers(size):
+    chance = random.Random(size)
+    secrets = [b"k" + chance.randbytes(20).hex()[: 7 + number % 30].encode() for number in range(300)]
+    gaps = [b"k " * chance.randrange(9) + b"." * chance.randrange(1, 9) for _ in secrets]
+    text = b"".join(gap + secret for gap, secret in zip(gaps, secrets, strict=True))
+    pieces = (text[start : start + size] for start in range(0, len(text), size))
+    assert b"".join(masked(pieces, secrets)) == b"".join(gap + b"***" for gap in gaps)
 
 
 def test_a_prompt_never_waits_and_the_end_is_not_lost():
@@ -66,23 +78,40 @@ def test_a_secret_is_masked_however_python_prints_it(key, printed):
     assert b"hunter2" in text and b"hunter2" not in mask_secrets(text, printed_forms([key.encode()]))
 
 
-@pytest.fixture
-def start(tmp_path):
+@pytest.fixture(scope="module")
+def volumes(tmp_path_factory):
+    """A folder with our programs, and with the Python that a replica's init container has copied."""
+    folder = tmp_path_factory.mktemp("volumes")
+    (folder / shipping.KEY).write_bytes(base64.b64decode(programs()["binaryData"][shipping.KEY]))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(shipping, "ARCHIVE", str(folder / shipping.KEY))
+        patch.setattr(portable_python, "FOLDER", str(folder / "python"))
+        patch.setattr(sys, "pycache_prefix", str(folder / "compiled"))
+        fetch._copy_python()
+    return folder
+
+
+@pytest.fixture(params=[False, True], ids=["the platform's image", "another image"])
+def start(request, volumes, tmp_path):
     """Starts a command as a replica's container does."""
-    archive = tmp_path / shipping.KEY
-    archive.write_bytes(base64.b64decode(programs()["binaryData"][shipping.KEY]))
     # A project may have a module with the name of one of Python's.
     (tmp_path / "subprocess.py").write_text("raise ImportError")
     variables = {"TOKEN": SECRET.decode(), "SHORT": "ab", "PYTHONPATH": str(tmp_path), "PATH": "/usr/bin:/bin"}
 
     def started(*command):
-        container = {"command": command}
-        mask_log(container, ["TOKEN", "SHORT", "UNSET"])
-        words = [word.replace(shipping.ARCHIVE, str(archive)) for word in container["command"][1:]]
-        words = [word.replace("/cache", str(tmp_path)) for word in words]
-        return subprocess.Popen(
-            [sys.executable, *words], env=variables, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
-        )
+        container = {"command": command, "volumeMounts": []}
+        spec = {"containers": [container], "initContainers": [{"volumeMounts": []}], "volumes": []}
+        mask_log(spec, ["TOKEN", "SHORT", "UNSET"], has_other_image=request.param)
+        words = container["command"]
+        places = {
+            "/cache": volumes,
+            shipping.ARCHIVE: volumes / shipping.KEY,
+            portable_python.FOLDER: volumes / "python",
+            "/usr/local/bin/python3": sys.executable,
+        }
+        for place, stand_in in places.items():
+            words = [word.replace(place, str(stand_in)) for word in words]
+        return subprocess.Popen(words, env=variables, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     return started
 
@@ -107,6 +136,12 @@ def test_the_program_of_a_replica_gets_its_signals(start, number):
         assert replica.stdout.readline() == b"ready\n"
         replica.send_signal(number)
         assert (replica.stdout.read(), replica.wait()) == (b"ending\n", 0)
+
+
+def test_the_program_gets_the_variables_of_the_container_and_no_others(start):
+    with start("env") as replica:
+        names = {line.partition(b"=")[0] for line in replica.stdout}
+    assert names == {b"TOKEN", b"SHORT", b"PYTHONPATH", b"PATH"}
 
 
 def test_a_missing_program_is_named(start):

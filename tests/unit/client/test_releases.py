@@ -463,7 +463,7 @@ def test_kept_keys_outlive_a_removal_and_a_first_version_that_fails(platform, cl
     assert endpoint_objects(platform) == []
 
 
-def test_a_replica_masks_its_secrets_and_logins_unless_it_has_another_image(client, write, monkeypatch):
+def test_a_replica_masks_its_secrets_and_logins_also_with_another_image(client, write, monkeypatch):
     def program_of(options):
         rollout = client.prepare_version(["python", "api.py"], SHOP, options, resume="").plan()
         return rollout.serving["deployments"]["spec"]["template"]["spec"]["containers"][0]
@@ -474,7 +474,9 @@ def test_a_replica_masks_its_secrets_and_logins_unless_it_has_another_image(clie
     names, command = names_and_command(program_of(options))
     assert {"DATABASE", "SHOP_API_KEY", "MLFLOW_TRACKING_PASSWORD", "AWS_SECRET_ACCESS_KEY"} <= set(names)
     assert "COLOUR" not in names and command == ["python", "api.py"]
-    assert program_of(replace(options, image="debian"))["command"] == command
+    other = program_of(replace(options, image="debian"))
+    assert names_and_command(other) == (names, command)
+    assert any(other["command"][0].startswith(f"{mount['mountPath']}/") for mount in other["volumeMounts"])
 
 
 def test_the_settings_of_an_env_file_stay_readable_also_with_keep(platform, client, write):

@@ -19,6 +19,7 @@ from mlops_infra.client.serving import kept_options, renewal
 from mlops_infra.client.serving.masked_log import names_and_command
 from mlops_infra.client.serving.renewed_template import renewed_template
 from mlops_infra.pod import shipping
+from mlops_infra.pod.common import portable_python
 from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
 from mlops_infra.pod.contract.order import Identity, Order
 from mlops_infra.pod.contract.programs_release import PROGRAMS, RELEASE, has_older_programs
@@ -99,7 +100,7 @@ def test_only_a_model_that_had_lenient_conversions_has_them_after_renewals(platf
     assert lenient not in variables(renewed(deployment))
 
 
-def test_a_second_renewal_keeps_the_command_and_another_image_gets_no_python(platform, serve):
+def test_a_second_renewal_keeps_the_command_and_another_image_gets_a_python_that_masks(platform, serve):
     def program_after_renewal(template):
         renewed = renewed_template(platform.session(), deployment | {"spec": {"template": template}}, print)
         return renewed, renewed["spec"]["containers"][0]
@@ -114,8 +115,15 @@ def test_a_second_renewal_keeps_the_command_and_another_image_gets_no_python(pla
     renewed["spec"]["initContainers"][0]["image"] = "uv:2-python3.12"
     assert program["command"] != ["server"] and names_and_command(program)[1] == ["server"]
     assert program_after_renewal(renewed)[1]["command"] == program["command"]
-    template["metadata"]["annotations"]["mlops/options"] = json.dumps({"image": "own:1"})
-    assert program_after_renewal(template)[1]["command"] == ["server"]
+    assert portable_python.FOLDER not in json.dumps(renewed)
+    template["metadata"]["annotations"]["mlops/options"] = json.dumps({"image": "own:1", "secrets": ["TOKEN"]})
+    template["spec"]["containers"][0]["image"] = "own:1"
+    renewed, program = program_after_renewal(template)
+    names, command = names_and_command(program)
+    assert "TOKEN" in names and command == ["server"] and program["command"][0].startswith(portable_python.FOLDER)
+    for container in (program, renewed["spec"]["initContainers"][0]):
+        assert [mount["mountPath"] for mount in container["volumeMounts"]].count(portable_python.FOLDER) == 1
+    assert program_after_renewal(renewed)[1]["command"] == program["command"]
 
 
 def test_without_room_it_is_undone_unless_it_may_pause(platform, client, serve, monkeypatch, capsys):

@@ -281,6 +281,7 @@ class NewVersion:
             settings=submission.session.settings,
             gpus=submission.gpus,
             in_secret=list(submission.recipe.env),
+            has_other_image=bool(recipe.image),
         )
         return rollout_of(version)
 

@@ -18,13 +18,12 @@ from mlops_infra.client.runs.credentials import with_credentials_tag
 from mlops_infra.client.serving.gateway import CONFIG_FILE, LUA_FILE, Program
 from mlops_infra.client.serving.kept_options import Earlier
 from mlops_infra.client.serving.language_models import is_language_model
-from mlops_infra.client.serving.masked_log import mask_log, names_and_command
+from mlops_infra.client.serving.masked_log import mask_log, names_and_command, uses_python_of_the_platform
 from mlops_infra.client.serving.served_model import MODEL_PORT
 from mlops_infra.client.serving.serving_objects import Serving, Version, recording_of, rollout_of
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.guarantees import PERSON
-from mlops_infra.pod import shipping
 from mlops_infra.pod.contract.endpoints import ENDPOINT, SERVES, has_helper
 from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS, STRICT_SINCE
 from mlops_infra.pod.contract.names import KEY_MAP
@@ -63,9 +62,8 @@ def renewed_template(session: Session, deployment: Json, say: Callable[[str], No
         server["command"] = model_server(server["command"][-1])
         if has_older_programs(old, than=STRICT_SINCE):
             _keep_lenient_inputs(server, version, say)
-    if names := _masked_names(session, old["spec"]["containers"][0], version):
-        mask_log(spec["containers"][0], names)
-        _mount_archive(spec["containers"][0])
+    names = _masked_names(session, old["spec"]["containers"][0], version)
+    mask_log(spec, names, has_other_image=version.has_other_image)
     fetch = spec["initContainers"][0]
     if has_helper(old):
         old_fetch = old["spec"]["initContainers"][0]
@@ -88,7 +86,8 @@ def _version(session: Session, deployment: Json) -> Version:
     annotations = template["metadata"]["annotations"]
     program = template["spec"]["containers"][0]
     serving = _serving(session, deployment)
-    python = re.search(r"-python([\d.]+)", template["spec"]["initContainers"][0]["image"])
+    image_of_fetch = template["spec"]["initContainers"][0]["image"]
+    python = re.search(r"-python([\d.]+)", image_of_fetch)
     views = [mount for mount in program["volumeMounts"] if mount.get("subPathExpr", "").startswith("views/")]
     recipe = Recipe(
         command=[],
@@ -98,6 +97,8 @@ def _version(session: Session, deployment: Json) -> Version:
         data={mount["mountPath"]: "" for mount in views} | mounted_folders(program),
         tags={"mlops.command": annotations[SERVES]},
     )
+    # After a renewal the init container has a later image of the platform than the program.
+    has_platform_image = program["image"] == image_of_fetch or uses_python_of_the_platform(program)
     return Version(
         id=version_of(template),
         stored=annotations[STORED],
@@ -105,6 +106,7 @@ def _version(session: Session, deployment: Json) -> Version:
         recipe=recipe,
         settings=session.settings,
         gpus=Gpus(),
+        has_other_image=not has_platform_image,
     )
 
 
@@ -171,18 +173,12 @@ def _keep_program(old: Json, new: Json) -> None:
 
 
 def _masked_names(session: Session, old: Json, version: Version) -> Collection[str]:
-    """Returns the variables that a program's log masks from now on. With another image there are none."""
-    serving = version.serving
+    """Returns the variables that a program's log masks from now on."""
     names, _ = names_and_command(old)
-    if names or serving.options.get("image") or serving.program == "engine":
+    if names:
         return names
-    recipe = replace(version.recipe, env=serving.options.get("env", {}))
+    recipe = replace(version.recipe, env=version.serving.options.get("env", {}))
     return secret_names(with_credentials_tag(session, recipe))
-
-
-def _mount_archive(program: Json) -> None:
-    archive = {"name": "programs", "mountPath": shipping.FOLDER}
-    program["volumeMounts"] = _merged(program["volumeMounts"], [archive], "mountPath")
 
 
 def _keep_lenient_inputs(server: Json, version: Version, say: Callable[[str], None]) -> None:

@@ -145,6 +145,8 @@ class Version:
     gpus: Gpus
     in_secret: Collection[str] = ()
     """The variables of the recipe whose values are in the version's Secret."""
+    has_other_image: bool
+    """Whether the program's image is the user's or an engine's."""
 
 
 def gateway_image(settings: Settings) -> str:
@@ -250,6 +252,7 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
     spec, files = template["spec"], gateway.files(told, serving.program)
     spec["affinity"] |= version.gpus.affinity
     spec["initContainers"] = [_fetch(version)]
+    mask_log(spec, secret_names(recipe), has_other_image=version.has_other_image)
     add_folders_to_replica(spec, recipe.data)
     spec["automountServiceAccountToken"] = False
     # As the first process of its container, a program without a handler would ignore SIGTERM.
@@ -317,10 +320,7 @@ def _program(version: Version) -> Json:
     program |= program_probes(version.serving.start_timeout + version.serving.hang_timeout)
     program["workingDir"] = (CODE / recipe.folder).as_posix()
     program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)
-    if not recipe.image:
-        # Another image may have no Python.
-        mask_log(program, secret_names(recipe))
-    protect_programs(program, needs_archive=version.serving.program == "model" or not recipe.image)
+    protect_programs(program, needs_archive=True)
     program["volumeMounts"] += data_mounts(recipe)
     if recipe.needs:
         # Its environment has links into a cached one, which other versions share.
