@@ -133,7 +133,7 @@ def _password_in(text: str) -> str:
 
 def _is_common_password(value: str) -> bool:
     """Whether it is one like `postgres` or `dev-secret`, which a project's compose file and README have too."""
-    is_word = bool(re.fullmatch(r"[a-z]{0,15}(123\d*)?", value))
+    is_word = bool(re.fullmatch(r"[a-z ]{0,15}(123\d*)?", value))
     return is_word or (bool(_FOR_DEVELOPMENT.search(value)) and not _is_random(value))
 
 
