@@ -16,6 +16,7 @@ from mlops_infra.addons.workbench import guards
 from mlops_infra.addons.workbench.host import HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
 from mlops_infra.addons.workbench.report import REPORT, Report
+from mlops_infra.addons.workbench.unproved_schedules import UnprovedSchedules
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
@@ -135,6 +136,36 @@ def _variables_of(login: Login, cluster: Cluster) -> dict[str, str]:
     return login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
 
 
+def _settings(cluster: Cluster, namespace: str) -> Settings:
+    images = addon_images("workbench", cluster.versions)
+    engines = engine_images(cluster.versions)
+    claims = {TOOLS_CLAIM: "/opt/mlops"}
+    if cluster.ml.shared:
+        claims[SHARED_CLAIM] = "/shared"
+    team = namespace if namespace in cluster.team_names else ""
+    neighbours = list(cluster.access.operator_namespaces) if hides_teams(cluster) and not team else []
+    return Settings(
+        team=team,
+        namespaces=neighbours,
+        image=images["uv"],
+        gateway_image=images["gateway"],
+        vllm_image=engines["vllm"],
+        llama_cpp_image=engines["llama_cpp"],
+        llama_cpp_cuda_image=engines["llama_cpp_cuda"],
+        domain=cluster.ingress.domain or "",
+        cache_size=size_of(cluster.workbench.cache_size),
+        variables=_variables(cluster),
+        claims=claims,
+        has_queue=cluster.ml.queue,
+        gpu_grace=preemption_grace(cluster),
+        idle_gpus=idle_limit(cluster),
+        mirrored=sorted(cluster.mirrors.registries),
+        endpoint_priority=_ENDPOINT_PRIORITY,
+        has_run_logins=has_run_logins(cluster),
+        bucket=(team or next(iter(cluster.ml.buckets), "")) if cluster.ml.has_object_store else "",
+    )
+
+
 class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
         return ("workbench",) if cluster.workbench.enabled else ()
@@ -159,7 +190,10 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
         parting = "runs lose their results, and served models cannot start new replicas"
         declared = ApiObjects("workbench", objects, inventory=self.name, before=before, parting=parting)
         keepers = tuple(made for made in objects if made["kind"] == NODE_KEEPER.kind)
-        return (declared, ApiReady("node keeper", keepers)) if keepers else (declared,)
+        if not keepers:
+            return (declared,)
+        schedules = UnprovedSchedules({name: _settings(cluster, name) for name in cluster.user_namespaces})
+        return (declared, ApiReady("node keeper", keepers), schedules)
 
     def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
         return (NOTES, *guards.PROBES) if self.is_on(cluster) else (NOTES,)
@@ -180,33 +214,10 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
         return [disk.summary for disk in report.disks if disk.has_notable_caches] if report else []
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
-        images, claims = addon_images(self.name, cluster.versions), {TOOLS_CLAIM: "/opt/mlops"}
-        engines = engine_images(cluster.versions)
-        if cluster.ml.shared:
-            claims[SHARED_CLAIM] = "/shared"
         for name in cluster.user_namespaces:
-            team = name if name in cluster.team_names else ""
-            neighbours = list(cluster.access.operator_namespaces) if hides_teams(cluster) and not team else []
-            settings = Settings(
-                team=team,
-                namespaces=neighbours,
-                image=images["uv"],
-                gateway_image=images["gateway"],
-                vllm_image=engines["vllm"],
-                llama_cpp_image=engines["llama_cpp"],
-                llama_cpp_cuda_image=engines["llama_cpp_cuda"],
-                domain=cluster.ingress.domain or "",
-                cache_size=size_of(cluster.workbench.cache_size),
-                variables=_variables(cluster),
-                claims=claims,
-                has_queue=cluster.ml.queue,
-                gpu_grace=preemption_grace(cluster),
-                idle_gpus=idle_limit(cluster),
-                mirrored=sorted(cluster.mirrors.registries),
-                endpoint_priority=_ENDPOINT_PRIORITY,
-                has_run_logins=has_run_logins(cluster),
-                bucket=(team or next(iter(cluster.ml.buckets), "")) if cluster.ml.has_object_store else "",
-            )
+            settings = _settings(cluster, name)
+            team = settings.team
+            neighbours = settings.namespaces
             stores = Stores(cluster, context)
             logins = {
                 SERVING_LOGIN: _variables_of(serving_logins(stores, team)[0], cluster),

@@ -109,6 +109,11 @@ def smoke() -> None:
         request("DELETE", path)
 
 
+def store_artifact(path: str, team: str) -> None:
+    """Stores standard input as an artifact in the workspace of a team, or in the default one."""
+    request("PUT", f"2.0/mlflow-artifacts/artifacts/{path}", sys.stdin.buffer.read(), team)
+
+
 def collect() -> None:
     """Removes what was deleted, and the code that no run refers to. Served versions and schedules all stay."""
     from mlops_infra.addons.ml.programs.server.collection import Collection
@@ -197,6 +202,7 @@ def forget(team: str) -> None:
 COMMANDS: dict[str, Callable[..., None]] = {
     "prepare": prepare,
     "smoke": smoke,
+    "store": store_artifact,
     "collect": collect,
     "sweep": sweep,
     "plan-sweep": plan_sweep,
