@@ -17,12 +17,15 @@ from run_programs import cue, pod_of, started
 from webhook import PORT, Webhook
 from workbench_site import ONE_REPLICA, Member
 
+from mlops_infra.pod.common.tracking import PROOF_TAG, tags_of
+
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(3600),
     pytest.mark.covers(
         "addons/workbench/templates",
+        "addons/workbench/unproved_schedules.py",
         "client/cli/renew_commands.py",
         "phases/record.py",
         "pod/contract/names.py",
@@ -43,6 +46,7 @@ SETTINGS = {
 TRAINING = (
     "echo before >outputs/checkpoint; echo ready; until [ -e /tmp/go ]; do sleep 1; done; echo after >outputs/model"
 )
+NIGHTLY = 'test "$STAGE" = night; echo "it is $(cat version)"'
 SHELL = ("--cpus=0.05", "--", "sh", "-ec")
 
 
@@ -84,7 +88,7 @@ def work(version, earlier):
     old = Member.logged_in(earlier, "ada")
     assert old("--version").stdout == f"mlops {version}\n"
     old.write("version", "the first version")
-    old("run", "--every=* * * * *", "--name=nightly", *SHELL, 'echo "it is $(cat version)"')
+    old("run", "--every=* * * * *", "--name=nightly", "--env=STAGE=night", *SHELL, NIGHTLY)
     training = started(old, *SHELL, TRAINING)
     recording = ["--record"] if version == LATEST else []
     old("serve", *ONE_REPLICA, *recording, "--port=8000", "--canary=1s", "--", "python", "-m", "http.server")
@@ -127,10 +131,11 @@ def next_scheduled_run(member, after):
     return last()
 
 
-def test_all_three_are_listed_and_the_endpoint_takes_its_key(ada, work, end_of_up):
+def test_all_three_are_listed_and_the_endpoint_takes_its_key(version, ada, work, end_of_up):
     listed = ada.json("ps")
     assert [run["state"] for run in listed["runs"] if run["id"] == work.training] == ["running"]
-    assert [(one["name"], one["is_outdated"]) for one in listed["schedules"]] == [("nightly", True)]
+    # `up` has renewed a schedule whose runs had no proof.
+    assert [(one["name"], one["is_outdated"]) for one in listed["schedules"]] == [("nightly", version == LATEST)]
     assert [(one["name"], one["is_outdated"]) for one in listed["endpoints"]] == [("shop", True)]
     assert ada("key", "shop").stdout.strip() == work.key
     assert ada.call("shop", "/version", key=work.key) == (200, "the first version")
@@ -180,11 +185,20 @@ def test_the_schedule_fires_again_and_can_be_paused(ada, end_of_up):
     assert ada.json("schedule", "nightly", "--pause")["is_paused"]
     assert fired["state"] == "finished", fired
     assert "it is the first version" in ada("logs", fired["id"]).stdout
+    assert PROOF_TAG in tags_of(ada.tracked(ada.listed(fired["id"])["run"]))
 
 
-def test_both_are_renewed_and_removed(ada, work):
+def test_a_release_without_proofs_starts_no_run(version, work, ada):
+    if version == LATEST:
+        pytest.skip("its runs have a proof")
+    refused = work.member("run", *SHELL, "true", rc=None)
+    assert refused.returncode and "current `mlops`" in refused.stderr
+
+
+def test_both_are_renewed_and_removed(version, ada, work):
     wait_for(lambda: not ada.json("schedule", "nightly")["present"], 120, 3)
-    assert ada.json("renew", "--yes") == {"nightly": "renewed", "shop": "renewed"}
+    states = ada.json("renew", "nightly", "shop")
+    assert states == {"nightly": "renewed" if version == LATEST else "current", "shop": "renewed"}
     assert "it is the first version" in ada("schedule", "nightly", "--now", timeout=180).stdout
     assert ada.call("shop", "/version", key=work.key) == (200, "the first version")
     assert ada.json("stop", "nightly", "shop", "--yes") == {"nightly": "removed", "shop": "removed"}
