@@ -14,6 +14,7 @@ pytestmark = [
     pytest.mark.timeout(3600),
     pytest.mark.covers(
         "addons/ml/programs/server/node_keepers.py",
+        "addons/ml/programs/server/proofs.py",
         "addons/ml/programs/server/saving_requests.py",
         "addons/ml/programs/keeper/users_pods.py",
         "client/project/assignments.py",
@@ -38,6 +39,12 @@ print([status(*request) for request in asked])
 @pytest.fixture(scope="module")
 def lab(one_node):
     return one_node
+
+
+def statuses_for_keeper(lab, requests):
+    login = base64.b64decode(lab.kubectl("-n mlops-ml get secret node-keeper -o jsonpath={.data.apps}")).decode()
+    command = shlex.join(["python", "-c", STATUSES, login, json.dumps(requests)])
+    return json.loads(lab.kubectl(f"-n mlops-ml exec deployment/mlflow -- {command}"))
 
 
 def test_it_saves_a_run_and_reads_neither_its_variables_nor_its_recipe(lab, ada):
@@ -65,7 +72,18 @@ def test_it_saves_a_run_and_reads_neither_its_variables_nor_its_recipe(lab, ada)
         ("GET", "mlflow-artifacts/artifacts", proof): 403,
         ("GET", f"mlflow/runs/get?run_id={again['run']}", proof): 403,
     }
-    login = base64.b64decode(lab.kubectl("-n mlops-ml get secret node-keeper -o jsonpath={.data.apps}")).decode()
-    command = shlex.join(["python", "-c", STATUSES, login, json.dumps(list(expected))])
-    assert json.loads(lab.kubectl(f"-n mlops-ml exec deployment/mlflow -- {command}")) == list(expected.values())
+    assert statuses_for_keeper(lab, list(expected)) == list(expected.values())
     assert "json" in json.loads(lab.kubectl("-n mlops-ml get configmap needed-images -o json"))["data"]
+
+
+def test_it_writes_to_no_run_of_a_program_and_no_run_of_mlops_begins_without_a_proof(lab, ada):
+    def create(*keys):
+        body = json.dumps({"experiment_id": "0", "tags": [{"key": key, "value": "run"} for key in keys]})
+        login = '--cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
+        url = "$MLFLOW_TRACKING_URI/api/2.0/mlflow/runs/create"
+        return json.loads(ada.shell(f"curl -sS {login} -H 'Content-Type: application/json' -d '{body}' \"{url}\""))
+
+    assert "current `mlops`" in create("mlops.kind")["message"]
+    of_a_program = create("seed")["run"]["info"]["run_id"]
+    log = f"mlflow-artifacts/artifacts/0/{of_a_program}/artifacts/logs/pod/000000.log"
+    assert statuses_for_keeper(lab, [("PUT", log, "")]) == [428]

@@ -1,4 +1,4 @@
-"""Fetching files and logs of runs, also with the clients of earlier releases, and from what those have stored."""
+"""Fetching files and logs of runs, also with the client of an earlier release."""
 
 import signal
 from dataclasses import dataclass
@@ -29,8 +29,7 @@ pytestmark = [
     pytest.mark.independent,
 ]
 
-RELEASES = {"0.3": "e7e25aec", "0.4": "3498d24c"}
-_COMMITS = {**RELEASES, "0.5": "2ac697d4"}
+_COMMITS = {"0.5": "2ac697d4"}
 SHELL = ("--cpus=0.1", "sh", "-ec")
 CURL = 'curl -sS --cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
 MODEL = "cd outputs; head -c {} /dev/urandom >model; sha256sum model >sums"
@@ -53,15 +52,12 @@ def lab(three_workers):
 
 @pytest.fixture
 def with_release(ada, tmp_path_factory):
-    """Returns the same person with the `mlops` of an earlier release, whose runs have that release's agent."""
+    """Returns the same person with the `mlops` of an earlier release."""
 
     def member(name):
         source = earlier_release(_COMMITS[name], ada.lab, tmp_path_factory.mktemp("source")).source
         earlier = WithEarlierClient(ada.lab, ada.home, ada.folder, source)
-        if name in RELEASES:
-            assert "--snapshot" not in earlier("pull", "--help").stdout
-        else:
-            assert earlier("--version").stdout == "mlops 0.5.0\n"
+        assert earlier("--version").stdout == f"mlops {name}.0\n"
         return earlier
 
     return member
@@ -102,12 +98,9 @@ def test_release_0_5_pulls_borrowed_packs(ada, with_release):
     ada.shell(f"diff -r new outputs/{second['id']} && cd new && sha256sum -c sums")
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_a_run_of_an_earlier_release_is_pulled_and_resumed(ada, with_release, release):
-    id_ = with_release(release).json("run", *SHELL, "echo step >>outputs/steps")["id"]
-    assert ada.json("pull", id_, "--list")["files"] == [{"path": "steps", "size": 5}]
-    assert fetched(ada, id_, "steps") == {"steps": b"step\n"}
-    assert fetched(ada, ada.json("run", "--resume", id_)["id"]) == {"steps": b"step\nstep\n"}
+def test_release_0_5_starts_no_run_because_that_would_have_no_proof(ada, with_release):
+    assert "current `mlops`" in with_release("0.5")("run", *SHELL, "true", rc=1).stderr
+    assert not ada.lab.kubectl("get jobs -A -l mlops/id -o name").strip()
 
 
 def test_a_pull_continues_after_ctrl_c(ada):
