@@ -124,7 +124,10 @@ def main() -> int:
     os.environ["MLOPS_INFRA_LAB_DISK_GIB"] = str(DISK_GIB)
     with tempfile.TemporaryDirectory() as folder, earlier_platform(Path(folder)) as lab:
         before = measure(lab)
-    with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), write=init_one_server) as lab:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        ml_platform(Path(folder), write=lambda lab: init_one_server(lab, "--backup-to=nowhere")) as lab,
+    ):
         today = measure(lab)
     later = today[NEXT_READY] - today[BARE_READY]
     lines = [

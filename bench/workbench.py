@@ -39,9 +39,10 @@ class Counts:
     runs: int = 20
 
 
-def init_one_server(lab: PlatformLab) -> None:
+def init_one_server(lab: PlatformLab, *options: str) -> None:
     """Kubernetes is older than by default, because the lab gets this release without compiling it."""
-    lab("init", "--name=ml", "--user=ubuntu", f"--ml={DOMAIN}", "--kubernetes=1.34.3", "--yes", "--master=10.119.42.11")
+    server = ("--user=ubuntu", "--master=10.119.42.11")
+    lab("init", "--name=ml", *server, f"--ml={DOMAIN}", "--kubernetes=1.34.3", "--yes", *options)
 
 
 def earlier_platform(directory: Path) -> AbstractContextManager[PlatformLab]:

@@ -129,7 +129,14 @@ HOSTS = ("--lb=10.0.0.10", "--master=10.0.0.11", *(f"--worker=10.0.0.{number}" f
 
 
 def new_file(folder: Path) -> Path:
-    options = ("--name=ml", "--user=ubuntu", "--ml=ml.example.com", "--gpu=worker-2", "--gpu=worker-3")
+    options = (
+        "--name=ml",
+        "--user=ubuntu",
+        "--ml=ml.example.com",
+        "--gpu=worker-2",
+        "--gpu=worker-3",
+        "--backup-to=nowhere",
+    )
     assert run(["--config", str(folder / "cluster.yaml"), "init", *options, *HOSTS]) == 0
     return folder / "cluster.yaml"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from init_versions import RECORD, versions_of
-from mlops_infra.app.init.answers import Answers, NewHost
+from mlops_infra.app.init.answers import NOWHERE, Answers, NewHost
 from mlops_infra.app.init.new_config import write_cluster_file
 from mlops_infra.builds.prebuilt import CONDA_GARAGE
 from mlops_infra.model.load import load_cluster
@@ -20,6 +20,7 @@ def new_file(tmp_path):
     demo = load_cluster(DEMO).cluster
     hosts = {role: [NewHost(one.name, one.address) for one in listed] for role, listed in demo.hosts}
     answers = Answers(demo.name, demo.ssh.user, ml=demo.ingress.domain, pool=demo.metallb.pool[0], **hosts)
+    answers.backup_to = NOWHERE
     write_cluster_file(tmp_path / "cluster.yaml", answers)
     return tmp_path / "cluster.yaml"
 
@@ -35,6 +36,7 @@ def test_the_demo_of_one_server_only_leaves_parts_out(tmp_path):
     masters = [NewHost(one.name, one.address) for one in demo.hosts.masters]
     gpus = [one.name for one in masters]
     answers = Answers(demo.name, demo.ssh.user, masters, ml=demo.ingress.domain, gpus=gpus, store_size=demo.ml.volume)
+    answers.backup_to = NOWHERE
     write_cluster_file(tmp_path / "cluster.yaml", answers)
     new = load_cluster(tmp_path / "cluster.yaml").cluster
     left_out = {"versions": True, "monitoring": True, "metrics": True, "logging": True}

@@ -1,4 +1,4 @@
-# What `mlops-infra init --ml ml.example.test` writes for five hosts, without its comments.
+# What `mlops-infra init --ml ml.example.test --backup-to nowhere` writes for five hosts, without its comments.
 # `make demo-ml HOSTS=5` builds it in the lab.
 name: ml
 # Kubernetes, Prometheus, Alertmanager and node-exporter are older than in a new file: the lab gets these ready-made.
@@ -25,4 +25,6 @@ lb: {ingress: {proxy_protocol: true}}
 ingress: {domain: ml.example.test}
 ml: {tracking: true, registry: true, queue: true}
 workbench: {enabled: true}
+# A demo needs no backups. If you copy this file for real work, name a destination in `backup.copies` instead.
+backup: {nowhere: true}
 metallb: {pool: [10.119.42.100-10.119.42.110]}

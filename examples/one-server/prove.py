@@ -286,7 +286,7 @@ class Proof:
         if not (self.folder / "cluster.yaml").exists():
             name = socket.gethostname().partition(".")[0].lower()
             words = ["--name", "proof", "--user", self.user.pw_name, "--identity", self.folder / "id_ed25519"]
-            words += ["--master", f"{name}={self.address}", "--ml", self.options.domain]
+            words += ["--master", f"{name}={self.address}", "--ml", self.options.domain, "--backup-to", "nowhere"]
             if self.gpus:
                 words += ["--gpu", name]
             self.tool("init", *words)
@@ -297,6 +297,8 @@ class Proof:
         if self.options.ca:
             (self.folder / "ca.crt").write_bytes(self.options.ca.read_bytes())
             settings.append(("workbench.ca_file", "ca.crt"))
+        if any(key == "backup.copies" for key, _ in self.options.settings):
+            settings.append(("backup.nowhere", "false"))
         settings += self.options.settings
         if settings:
             # The values may be secrets, so they are neither printed nor on a command line.

@@ -1,5 +1,5 @@
-# What `mlops-infra init --ml ml.example.test` writes for one GPU server, without its comments and without the parts that the
-# tutorial does not use. `make demo-ml` builds it in the lab.
+# What `mlops-infra init --ml ml.example.test --backup-to nowhere` writes for one GPU server, without its comments and
+# without the parts that the tutorial does not use. `make demo-ml` builds it in the lab.
 name: ml
 # Kubernetes is older than in a new file: a machine without internet gets this release ready-made.
 versions:
@@ -23,6 +23,8 @@ lb: {on_master: true}
 ingress: {domain: ml.example.test}
 ml: {tracking: true, queue: true, volume: 10Gi}
 workbench: {enabled: true}
+# A demo needs no backups. If you copy this file for real work, name a destination in `backup.copies` instead.
+backup: {nowhere: true}
 metallb: {enabled: false}
 # A new file enables these three, and also the registry.
 logging: {store: none}

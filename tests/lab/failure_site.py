@@ -25,6 +25,9 @@ def configure(config, **changes):
     yaml = YAML()
     document = yaml.load(config)
     merge(document, changes)
+    if (document.get("backup") or {}).get("copies"):
+        # A destination takes the place of the declaration that there is none.
+        document["backup"].pop("nowhere", None)
     yaml.dump(document, config)
 
 

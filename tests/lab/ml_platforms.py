@@ -55,6 +55,7 @@ _SETTINGS = {
 
 def write_platform(name, config):
     shutil.copyfile(CLUSTER, config)
+    configure(config, backup={"nowhere": True})
     configure(config, **_SETTINGS[name])
     config.write_text(pinned_text(config.read_text()))
     if "ca_file" in _SETTINGS[name]["workbench"]:

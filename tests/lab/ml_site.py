@@ -52,6 +52,9 @@ def ml_platform(directory, program=None, write=with_defaults, mirrored=("seaweed
         return
     lab = PlatformLab(directory / "cluster.yaml", free_instance("m"))
     write(lab)
+    if not program:
+        # Earlier releases neither need nor know this key.
+        configure(lab.config, backup={"nowhere": True})
     configure(lab.config, **changes)
     if write is with_defaults and not program:
         lab.config.write_text(pinned_text(lab.config.read_text()))

@@ -97,7 +97,8 @@ def by_init(release, directory, lab):
     """Kubernetes is older than by default, because the lab gets this release without compiling it."""
     writer = earlier_release(release, lab, directory) if release else lab
     hosts = (f"--master=master-1={NODES['master-1']}", f"--worker=worker-1={NODES['worker-1']}", "--gpu=master-1")
-    writer("init", "--name=ml", "--user=ubuntu", f"--ml={DOMAIN}", "--kubernetes=1.34.3", "--yes", *hosts)
+    backup = () if release else ("--backup-to=nowhere",)
+    writer("init", "--name=ml", "--user=ubuntu", f"--ml={DOMAIN}", "--kubernetes=1.34.3", "--yes", *hosts, *backup)
     configure(lab.config, teams=[{"name": "vision"}, {"name": "speech"}])
 
 

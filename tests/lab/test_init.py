@@ -49,7 +49,9 @@ def by_init(lab):
     hosts = [f"--master={name}=10.119.42.1{name[-1]}" for name in MASTERS]
     hosts += [f"--worker={name}=10.119.42.2{name[-1]}" for name in WORKERS]
     pool = "10.119.42.100-10.119.42.110"
-    lab("init", "--name", "new", "--user", "ubuntu", "--ml", DOMAIN, "--pool", pool, f"--lb=lb-1={LB}", *hosts)
+    # The destination is a host of the lab, whose key does not exist yet.
+    options = ("--ml", DOMAIN, "--pool", pool, "--backup-to", "nowhere")
+    lab("init", "--name", "new", "--user", "ubuntu", *options, f"--lb=lb-1={LB}", *hosts)
 
 
 @pytest.fixture(scope="module")
@@ -58,6 +60,7 @@ def lab(tmp_path_factory, can_have_a_lab):
         configure(made.config, backup={"copies": [vault(made.on, address=LB)], "volumes": {"enabled": True}})
         made("lab", "up", "--yes", timeout=900)  # the mirror gets rclone
         up(made)
+        made("--lab", "backup", "key", "export")  # A printed key counts as its second copy.
         yield made
 
 

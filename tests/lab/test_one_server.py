@@ -28,6 +28,7 @@ from public_sites.sites import PublicSites, debian_sources
 from ruamel.yaml import YAML
 
 from init_versions import record_pass
+from mlops_infra.app.site.backup_keys import new_key
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.debian import image_packages
 from mlops_infra.mirror.layout import MirrorLayout
@@ -153,6 +154,7 @@ def server(request, tmp_path_factory, can_have_a_lab):
             f"--master={NAME}={ADDRESS}",
             f"--gpu={NAME}",
             f"--ml={DOMAIN}",
+            "--backup-to=nowhere",
         )
         sites = PublicSites(folder / "sites", default_directory(), f"lab{lab.instance}-net", BRIDGE)
         sites = replace(sites, more_names={f"*.{DOMAIN}": ADDRESS})
@@ -190,6 +192,7 @@ def options_of_the_proof(server):
         bucket |= {"access_key": "backup", "secret_key": {"env": "CLOUD_KEY"}}
         settings["host.accept_expired_keys"] = ["kubernetes"]
         settings["backup.copies"] = [{"name": "cloud", "s3": bucket}]
+        settings["backup.recipients"] = [new_key()[0]]
         settings["backup.volumes"] = {"enabled": True}
         settings["monitoring.receivers"] = [{"name": "chat", "webhook": {"url": f"https://{WEBHOOKS}/alerts"}}]
     return [*options, *(f"--set={key}={json.dumps(value)}" for key, value in settings.items())]
@@ -276,11 +279,11 @@ def test_the_commands_of_the_first_tutorial(server):
 
     install, init, *administration, look, train, pull, page = indented_commands(TUTORIAL)
     assert install == "uv tool install --python 3.15 ."
-    server.as_user("rm -rf empty project mlops-proof/ada.kubeconfig*; mkdir empty project")
+    server.as_user("rm -rf empty project mlops-proof/ada.kubeconfig* mlops-key.txt; mkdir empty project")
     run_in("empty", init)
     assert platform_in("empty") == platform_in("mlops-proof")
     for command in administration:
-        run_in("mlops-proof", command)
+        run_in("mlops-proof", command.replace("/media/usb", HOME))
 
     run_in("project", f"echo {shlex.quote(training_program())} >train.py")
     run_in("project", look)

@@ -50,6 +50,7 @@ ingress: {{domain: {DOMAIN}}}
 storage: {{path: /data/volumes}}
 ml: {{tracking: true, volume: 10Gi}}
 workbench: {{enabled: true}}
+backup: {{nowhere: true}}
 security: {{firewall: true}}
 metallb: {{enabled: false}}
 monitoring: {{enabled: false}}

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import stat
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import typer
@@ -159,16 +162,20 @@ def key_export(
 ) -> None:
     """Copy the private key to FILE (0600), or print it.
 
-    Keep the copy away from the backups and from this machine.
+    Keep the copy away from the backups and from this machine. A file on the key's own disk does not count as a second
+    copy. The masters note any other export, so that `doctor` knows of it on all workstations.
 
     Examples:  mlops-infra backup key export /media/usb/mlops-key.txt  |  mlops-infra backup key export | lpr
     """
-    from mlops_infra.app.site.backup_keys import export_key, key_state
+    from mlops_infra.app.site.backup_keys import export_key, key_state, note_copy
+    from mlops_infra.app.site.key_copies import note_copy_on_masters
+    from mlops_infra.app.site.ssh_targets import transport_of
     from mlops_infra.terminal.console import write
     from mlops_infra.ui.backup import key_shape
 
     out, context = flow.unconnected(options_of(ctx))
     secret = export_key(context.site, file)
+    public = note_copy(context.site, file or _file_of_stdout())
     state = key_shape(key_state(context.cluster, context.site))
     if file is not None:
         out.text(f"written to {file}: this file decrypts all backups")
@@ -177,3 +184,24 @@ def key_export(
         out.answer({**state, "private": secret.reveal()})
     else:
         write(sys.stdout, secret.reveal(), redact=str)
+    if not public:
+        out.aside(
+            "this is no second copy, because it would be lost with this machine's disk. Export the key to a USB stick "
+            "or a NAS, or print it for your password manager: mlops-infra backup key export"
+        )
+        return
+    with closing(transport_of(context, out.ask_secret)) as transport:
+        if not note_copy_on_masters(context, transport, public):
+            out.aside("no master could note this copy, so `doctor` on other workstations does not know of it")
+
+
+def _file_of_stdout() -> Path | None:
+    """The file or device to which the shell has redirected standard output. None for a terminal or a pipe."""
+    try:
+        descriptor = sys.stdout.fileno()
+    except OSError:
+        return None
+    mode = os.fstat(descriptor).st_mode
+    if sys.stdout.isatty() or stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode):
+        return None
+    return Path(f"/dev/fd/{descriptor}")

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import Any
 
 import typer
 
 from mlops_infra.app.init.ansible.convert import convert
 from mlops_infra.app.init.ansible.inventory import read_inventory
-from mlops_infra.app.init.answers import Answers, NewHost, parse_host
+from mlops_infra.app.init.answers import NOWHERE, Answers, BackupChoice, NewHost, parse_host
 from mlops_infra.app.init.backup_destination import parse_destination, prepare_destination
 from mlops_infra.app.init.existing.login import Login
 from mlops_infra.app.init.new_config import refuse_existing, write_cluster_file
@@ -58,7 +57,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         "--backup-to",
         metavar="WHERE",
         help="The destination of backups: /FOLDER on another disk or a mounted NAS, USER@HOST:/FOLDER, "
-        "https://HOST/BUCKET or s3://BUCKET. A region or a host key may follow after a space.",
+        "https://HOST/BUCKET or s3://BUCKET. A region or a host key may follow after a space. "
+        "--ml needs this option; for a trial, write `nowhere`.",
     ),
     from_ansible: Path | None = typer.Option(None, "--from-ansible", metavar="FILE", help="An Ansible inventory."),
     from_cluster: str = typer.Option(
@@ -141,13 +141,20 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         ask_optional(answers)
     elif may_ask and sys.stdout.isatty() and not (destination or from_cluster or options.json):
         # A program that captures the output would wait for the answer to a question that nobody sees.
-        answers.backup_to = ask_destination()
+        answers.backup_to = ask_destination(is_required=bool(answers.ml))
     _write(options, answers, ignored, force=force, is_adopting=bool(from_cluster))
 
 
 def _write(options: Options, answers: Answers, ignored: list[str], *, force: bool, is_adopting: bool) -> None:
     refuse_unfit_ranges(answers, options.config)
-    steps = prepare_destination(answers.backup_to, options.config) if answers.backup_to else []
+    if answers.ml and answers.backup_to is None:
+        raise UsageError(
+            "--ml needs --backup-to",
+            cause="Without a destination for backups, results, models and images are lost with their disk.",
+            remedy="add --backup-to with /FOLDER on another disk or a NAS, USER@HOST:/FOLDER, https://HOST/BUCKET or "
+            f"s3://BUCKET; or, for a trial, --backup-to {NOWHERE}",
+        )
+    steps = prepare_destination(answers.backup_to, options.config) if isinstance(answers.backup_to, dict) else []
     try:
         warnings = write_cluster_file(options.config, answers, force=force)
     except ConfigProblems:
@@ -166,7 +173,7 @@ def _show_steps(steps: list[str]) -> None:
     write(sys.stderr, "".join(f"{step}\n" for step in steps))
 
 
-def _destination(given: str | None, *, is_adopting: bool) -> dict[str, Any] | None:
+def _destination(given: str | None, *, is_adopting: bool) -> BackupChoice | None:
     """The value of --backup-to. Raises UsageError."""
     if given is None:
         return None

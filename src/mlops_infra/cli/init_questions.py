@@ -10,7 +10,7 @@ from typing import Any
 import typer
 from pydantic import TypeAdapter, ValidationError
 
-from mlops_infra.app.init.answers import Answers
+from mlops_infra.app.init.answers import NOWHERE, Answers, BackupChoice
 from mlops_infra.app.init.backup_destination import FORMS, parse_destination
 from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.units import Size, size_of
@@ -36,16 +36,21 @@ def ask_optional(answers: Answers) -> None:
     answers.gpus = answers.gpus or _ask("Nodes with NVIDIA's GPUs: names or addresses", partial(_nodes, answers)) or []
     answers.ml = answers.ml or _ask("Domain for MLflow, S3 and the registry", _domain)
     answers.receiver = _ask(f"Send alerts to ({', '.join(_CHANNELS)})", _receiver)
-    answers.backup_to = answers.backup_to or ask_destination()
+    answers.backup_to = answers.backup_to or ask_destination(is_required=bool(answers.ml))
     if answers.ml and not answers.store_size:
         answers.store_size = _ask(f"Size of the object store for data sets and results [{Ml().volume}]", parse_size)
 
 
-def ask_destination() -> dict[str, Any] | None:
+def ask_destination(*, is_required: bool) -> BackupChoice | None:
+    """Enter never chooses `nowhere`: it skips the question, or repeats it if an answer is required."""
     _say("Without a destination for backups, results and volumes are lost with their disk. It can be")
     for form, meaning in FORMS.items():
         _say(f"  {form:<28}{meaning}")
-    return _ask("Copy backups to (Enter: nowhere)", parse_destination)
+    if not is_required:
+        return _ask("Copy backups to (Enter: decide later)", parse_destination)
+    while (choice := _ask("Copy backups to", parse_destination)) is None:
+        _say(f"  the ML services need an answer: write a destination, or the word `{NOWHERE}`")
+    return choice
 
 
 def parse_size(said: str) -> str:

@@ -47,6 +47,7 @@ _OWN = _listed("""
     svc.kubeproxy dns.cluster net.mtu net.routes net.vxlan dns.service api.endpoints dns.answer lb.ingress
     addons.state extensions.broken storage.claims pods.image pods.crash pods.pending pods.terminating pods.oom
     pdb.overlap pdb.blocked rbac.anonymous node.devices plan.drift cluster.config backup.age backup.volumes
+    backup.destination backup.keycopy
 """)
 _ADVICE = _listed("""
     backup.none backup.local backup.key backup.unsaved node.maintenance version.eol file.warnings lb.single dns.spread

@@ -29,12 +29,14 @@ class KnownBackup:
 class Local:
     """What the workstation knows. `warnings`: key of cluster.yaml and message, as `validate` reports them.
 
-    `lone_key`: the file of the only key that decrypts the backups, if it was never exported; else "".
+    If only one key decrypts the backups, and it has no known copy, `lone_key` is its file on this workstation. If this
+    workstation lacks it, `absent_key` is its public key instead.
     """
 
     warnings: tuple[tuple[str, str], ...] = ()
     backups: tuple[KnownBackup, ...] = ()
     lone_key: str = ""
+    absent_key: str = ""
 
 
 @dataclass(frozen=True, slots=True)

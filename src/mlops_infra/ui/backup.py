@@ -91,7 +91,7 @@ def key_text(key: KeyState, style: Style) -> str:
     if not key.is_safe:
         lines.append(
             f"{style.warn('no copy of the key:')} without this file the backups cannot be opened, and it is on the "
-            "same disk. Copy it to another place: mlops-infra backup key export FILE"
+            "same disk. Copy it to another disk: mlops-infra backup key export FILE"
         )
     return "\n".join(lines)
 

@@ -30,7 +30,8 @@ def screen_text(overview: Overview, style: Style) -> str:
     lines += [f"expiry     {_certificate(overview, style)}", f"backup     {_backup(overview, style)}"]
     lines += [f"{'' if n else 'updates':11}{line}" for n, line in enumerate(_updates(overview.updates, style))]
     lines += [status_text(parts, style, ("access",))]
-    notes = [f"{style.note('note:')} {note}" for note in overview.status.notes]
+    found = {one.finding.brief for one in overview.diagnosis.findings}
+    notes = [f"{style.note('note:')} {note}" for note in overview.status.notes if note not in found]
     return "\n".join([*lines, "", *_findings(overview, style), *([""] if notes else []), *notes])
 
 
@@ -79,9 +80,18 @@ def _certificate(overview: Overview, style: Style) -> str:
 
 
 def _backup(overview: Overview, style: Style) -> str:
-    if overview.backup is None:
-        return style.warn("none yet (`mlops-infra backup etcd`)")
-    return f"{age_text((overview.at - overview.backup).total_seconds())} ago: {overview.backup_path}"
+    settings = overview.backup_settings
+    if overview.backup is not None:
+        last = f"{age_text((overview.at - overview.backup).total_seconds())} ago: {overview.backup_path}"
+    elif settings.copies:
+        last = style.warn("none yet (`mlops-infra backup etcd`)")
+    else:
+        last = style.warn("none yet")
+    if settings.copies:
+        return last
+    if settings.nowhere:
+        return f"{last}; no destination, as `backup.nowhere` declares"
+    return f"{last}; {style.warn('no destination (`backup.copies`)')}"
 
 
 def _updates(hosts: tuple[HostUpdates, ...], style: Style) -> list[str]:

@@ -224,16 +224,13 @@ def test_the_key_is_created_once_with_private_permissions(context: SiteContext, 
     assert key.read_text() == kept
 
 
-def test_the_key_is_safe_once_exported_or_with_another_recipient(
-    context: SiteContext, hosts: Hosts, tmp_path: Path
-) -> None:
+def test_an_export_is_private_and_replaces_no_file(context: SiteContext, hosts: Hosts, tmp_path: Path) -> None:
     assert key_state(context.cluster, context.site).public is None
     take(context, hosts)
     assert not key_state(context.cluster, context.site).is_safe
     export_key(context.site, tmp_path / "copy.txt")
     assert (tmp_path / "copy.txt").read_text() == key_path(context.site).read_text()
     assert stat.S_IMODE((tmp_path / "copy.txt").stat().st_mode) == 0o600
-    assert key_state(context.cluster, context.site).is_safe
     with pytest.raises(InfraError, match="could not be written"):
         export_key(context.site, tmp_path / "copy.txt")
 

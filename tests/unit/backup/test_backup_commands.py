@@ -67,8 +67,9 @@ def test_an_unknown_name_lists_the_existing_ones(bundle: Path, capsys: pytest.Ca
 
 
 def test_the_output_warns_until_the_key_was_exported(
-    bundle: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    bundle: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("mlops_infra.app.site.key_copies.note_copy_on_masters", lambda *_: True)
     assert said(capsys, "backup", "key", "path")["safe"] is False
     assert cli.run(["backup", "key", "path"]) == 0
     shown = capsys.readouterr().out

@@ -217,7 +217,7 @@ def test_config_show_tells_which_versions_do_not_follow_kubernetes(
 
 @pytest.mark.parametrize("workers", [[], ["--worker", "gpu-2=10.0.0.4", "--gpu", "gpu-2"]])
 def test_init_for_gpu_servers_alone_needs_no_edit(here, capsys, workers):
-    master = ["--master", "gpu-1=10.0.0.3", "--gpu", "gpu-1"]
+    master = ["--master", "gpu-1=10.0.0.3", "--gpu", "gpu-1", "--backup-to", "nowhere"]
     assert run(["init", "--user", "me", "--ml", "ml.example.com", "--store-size", "2Ti", *master, *workers]) == 0
     assert "nobody can log in" not in capsys.readouterr().err
     cluster = load_cluster(here / "cluster.yaml").cluster
@@ -231,7 +231,8 @@ def test_init_for_gpu_servers_alone_needs_no_edit(here, capsys, workers):
     "entrance", [["--lb", "10.0.0.2"], ["--pool", "10.0.0.100-110"], ["--external-lb", "10.0.0.2"]]
 )
 def test_init_puts_no_haproxy_on_a_master_that_has_another_way_in(here, entrance):
-    assert run(["init", "--user", "me", "--ml", "ml.example.com", "--master", "10.0.0.3", *entrance]) == 0
+    ml = ["--ml", "ml.example.com", "--backup-to", "nowhere"]
+    assert run(["init", "--user", "me", *ml, "--master", "10.0.0.3", *entrance]) == 0
     assert not load_cluster(here / "cluster.yaml").cluster.lb.on_master
 
 

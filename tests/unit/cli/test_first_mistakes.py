@@ -88,7 +88,7 @@ def test_a_file_that_only_lacks_something_is_written(tmp_path, capsys, host):
     [("https://ml.example.com:443/a", "did you mean `ml.example.com`?"), ("192.0.2.10", "is an IP address")],
 )
 def test_what_is_no_domain_is_named(tmp_path, capsys, domain, said):
-    init(tmp_path, "--ml", domain)
+    init(tmp_path, "--ml", domain, "--backup-to", "nowhere")
     assert said in capsys.readouterr().err
 
 

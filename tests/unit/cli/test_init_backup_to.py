@@ -27,9 +27,23 @@ def written(here):
     return load_cluster(here / "cluster.yaml").cluster
 
 
-def test_without_a_destination_only_the_backups_that_happen_are_enabled(here):
-    assert run(INIT) == 0
+@pytest.mark.parametrize("options", [[], ["--yes"], ["--json"]])
+def test_the_ml_services_need_a_decision(here, capsys, options):
+    assert run([*INIT, *options]) == 64
+    assert "--backup-to nowhere" in " ".join("".join(capsys.readouterr()).split())
+    assert not list(here.iterdir())
+
+
+def test_a_platform_without_them_needs_none(here):
+    assert run(INIT[:-2]) == 0
+    assert not written(here).backup.nowhere
+
+
+def test_nowhere_is_recorded_and_keeps_the_backups_on_the_masters(here, capsys):
+    assert run([*INIT, "--backup-to", "nowhere"]) == 0
+    assert "backup" not in capsys.readouterr().err.replace(str(here), "")
     cluster = written(here)
+    assert cluster.backup.nowhere
     assert cluster.backup.schedule.enabled and cluster.dumps_ml_database and not cluster.backup.saves_volumes
 
 
@@ -99,11 +113,15 @@ def test_a_terminal_is_asked_also_when_options_name_the_hosts(here, monkeypatch)
     ours, theirs = os.openpty()
     with os.fdopen(theirs) as terminal, os.fdopen(ours, "wb", buffering=0) as keyboard:
         monkeypatch.setattr("sys.stdin", terminal)
-        keyboard.write(b"disk2\n/mnt/disk2\n")
-        assert run(INIT) == 0
-        assert not written(here).backup.copies, "the output is captured"
+        keyboard.write(b"\ndisk2\n/mnt/disk2\n")
+        assert run(INIT) == 64, "the output is captured"
         monkeypatch.setattr("sys.stdout.isatty", lambda: True)
-        assert run([*INIT, "--force", "--yes"]) == 0
-        assert not written(here).backup.copies
+        assert run([*INIT, "--yes"]) == 64
+        assert run(INIT) == 0
+        assert written(here).backup.copies[0].folder.path == "/mnt/disk2", "Enter has only repeated the question"
+        keyboard.write(b"nowhere\n")
         assert run([*INIT, "--force"]) == 0
-    assert written(here).backup.copies[0].folder.path == "/mnt/disk2"
+        assert written(here).backup.nowhere
+        keyboard.write(b"\n")
+        assert run([*INIT[:-2], "--force"]) == 0
+    assert not written(here).backup.nowhere

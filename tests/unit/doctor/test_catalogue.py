@@ -150,6 +150,12 @@ def local(**more: object) -> Callable[[Platform], object]:
     return set_
 
 
+def with_ml_stores(**known):
+    made = Platform(cluster=cluster_of(ml={"tracking": True}, ingress={"domain": "ml.example.org"}))
+    local(**known)(made)
+    return made
+
+
 PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "kubelet.config": [on_healthy(kubelets_words)],
     "etcd.quorum": [on_healthy(lambda s: s.etcd_stops("m3"))],
@@ -165,6 +171,8 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "cluster.config": [on_healthy(other_version)],
     "backup.none": [on_healthy(local())],
     "backup.local": [Platform],
+    "backup.destination": [with_ml_stores],
+    "backup.keycopy": [lambda: with_ml_stores(lone_key="/x")],
     "backup.key": [on_healthy(local(lone_key="/x"))],
     "version.eol": [on_healthy(local(warnings=(("versions.kubernetes", "old"),)))],
     "file.warnings": [on_healthy(local(warnings=(("hosts.masters", "two masters"),)))],

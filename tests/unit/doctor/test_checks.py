@@ -583,6 +583,7 @@ class TestWhatIsSwitchedOn:
         "monitoring": {"enabled": True, "replicas": 2},
         "logging": {"store": "victorialogs"},
         "ml": {"tracking": True, "registry": True, "queue": True},
+        "backup": {"nowhere": True},
     }
 
     def platform(self, *down: str) -> Platform:

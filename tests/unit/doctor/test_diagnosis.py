@@ -399,6 +399,7 @@ class TestShown:
         assert "healthy: no finding" in diagnosis_text(sick.diagnosis(), Style())
 
     def test_advice_is_aligned_and_long_remedies_go_below_it(self, sick: Platform) -> None:
+        sick.cluster = cluster_of(backup={"copies": [{"name": "nas", "folder": {"path": "/mnt/nas"}}]})
         sick.local = Local(backups=(), lone_key="/x/key")
         lines = diagnosis_text(sick.diagnosis(), Style()).splitlines()
         at = lines.index("  backup.none  there is no backup yet  → mlops-infra backup etcd")

@@ -11,7 +11,7 @@ import pytest
 from sick import Platform, cluster_of
 
 from mlops_infra.app.doctor.diagnose import workstation_state
-from mlops_infra.app.site.backup_keys import ensure_key, export_key
+from mlops_infra.app.site.backup_keys import ensure_key, note_copy
 from mlops_infra.model.site import Site
 
 
@@ -22,14 +22,14 @@ def site(tmp_path: Path) -> Site:
 
 def local(site: Site, **more: Any) -> Any:
     context = SimpleNamespace(site=site, warnings=())
-    return workstation_state(SimpleNamespace(cluster=cluster_of(**more), context=context))  # type: ignore[arg-type]
+    return workstation_state(SimpleNamespace(cluster=cluster_of(**more), context=context), {})  # type: ignore[arg-type]
 
 
-def test_a_key_that_was_never_exported_is_reported(site: Site, tmp_path: Path) -> None:
+def test_a_key_that_was_never_exported_is_reported(site: Site) -> None:
     assert local(site).lone_key == "", "nothing was encrypted yet"
     ensure_key(site)
     assert local(site).lone_key == str(site.directory / "backup-key.txt")
-    export_key(site, tmp_path / "copy.txt")
+    note_copy(site, None)
     assert local(site).lone_key == ""
 
 

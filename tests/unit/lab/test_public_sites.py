@@ -140,7 +140,7 @@ def test_apt_refuses_the_expired_key(expired, tmp_path):
 def test_the_first_tutorial_gets_past_the_expired_key_without_gnupg(expired, tmp_path):
     config = tmp_path / "cluster.yaml"
     hosts = ["--master", "gpu-1=10.0.0.11", "--gpu", "gpu-1", "--ml", "ml.example.com", "--kubernetes", "1.36.7"]
-    assert run(["-c", str(config), "init", "--user", "ubuntu", *hosts]) == 0
+    assert run(["-c", str(config), "init", "--user", "ubuntu", "--backup-to", "nowhere", *hosts]) == 0
     (setting,) = re.findall(r"`(host: .*?)`", TUTORIAL.read_text())
     config.write_text(f"{config.read_text()}{setting}\n")
     index = tmp_path / "index"

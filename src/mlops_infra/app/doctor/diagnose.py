@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -11,12 +11,14 @@ from typing import Any
 
 from mlops_infra.app.backup.store import bundles, directory_of
 from mlops_infra.app.doctor.history import Comparison, compare, load, save
-from mlops_infra.app.platform import Platform, ProbesByHost
+from mlops_infra.app.platform import Platform, ProbesByHost, merged
 from mlops_infra.app.platform.surveying import Survey, survey_platform
 from mlops_infra.app.site.backup_keys import key_state
-from mlops_infra.core import API, Phase, Plan, Probe
+from mlops_infra.app.site.key_copies import KEY_PROBES, lone_key
+from mlops_infra.core import API, Facts, Phase, Plan, Probe
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import Check, checks_by_id
+from mlops_infra.doctor.checks.backup import KEY_CHECKS
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis, closure, diagnose, wanted_checks
 from mlops_infra.doctor.outside import query_all, targets
 from mlops_infra.doctor.view import KnownBackup, Local, View
@@ -27,7 +29,7 @@ from mlops_infra.model.entrance import roles_of
 
 __all__ = [
     "ComparedDiagnosis", "Examination", "chosen_checks", "diagnosis_shape", "examine", "examine_and_compare",
-    "explained", "probes_of", "workstation_state",
+    "explained", "probes_of", "with_backup_choices_as_advice", "workstation_state",
 ]  # fmt: skip
 
 
@@ -110,6 +112,8 @@ def examine(
     chosen = [table[i] for i in table if i in closure(table, wanted if wanted is not None else table)]
     probes = probes_of(cluster, chosen)
     probes |= {who: probes.get(who, frozenset()) | added for who, added in (more or {}).items()}
+    if any(check.id in KEY_CHECKS for check in chosen):
+        probes = merged(probes, {master.name: KEY_PROBES for master in cluster.hosts.masters})
     with ThreadPoolExecutor(1, thread_name_prefix="outside") as pool:
         outside = pool.submit(query_all, targets(cluster) if any(c.outside for c in chosen) else ())
         survey = _survey(platform, probes, plan=any(c.plan for c in chosen))
@@ -122,7 +126,7 @@ def examine(
         survey.plan if isinstance(survey, Survey) else None,
         survey if isinstance(survey, str) else "",
         outside.result(),
-        workstation_state(platform),
+        workstation_state(platform, observation.facts),
         limit,
         survey.phases if isinstance(survey, Survey) else (),
     )
@@ -139,6 +143,13 @@ def examine_and_compare(platform: Platform, wanted: frozenset[str] | None = None
     return ComparedDiagnosis(found, news, whole, not whole or save(site, news.now))
 
 
+def with_backup_choices_as_advice(found: Diagnosis) -> Diagnosis:
+    """The diagnosis for the end of a restore, which a missing destination or copy of the key does not make fail."""
+    choices = tuple(one for one in found.findings if one.check in ("backup.destination", "backup.keycopy"))
+    others = tuple(one for one in found.findings if one not in choices)
+    return replace(found, findings=others, advice=(*choices, *found.advice))
+
+
 def _survey(platform: Platform, probes: ProbesByHost, *, plan: bool) -> Survey | str:
     """The plan with its observation, or why there is none; then the hosts are observed without a plan."""
     if not plan:
@@ -150,14 +161,17 @@ def _survey(platform: Platform, probes: ProbesByHost, *, plan: bool) -> Survey |
         return f"no plan: {error.brief}"
 
 
-def workstation_state(platform: Platform) -> Local:
-    """What the workstation knows: warnings, backups and their key."""
+def workstation_state(platform: Platform, facts: Mapping[str, Facts]) -> Local:
+    """What the workstation knows: warnings, backups and their key. `facts` has what the masters know of that key."""
     site = platform.context.site
     found = bundles(directory_of(platform.cluster, site), platform.cluster.name)
     warnings = tuple((w.path, w.message) for w in platform.context.warnings)
-    key = key_state(platform.cluster, site)
-    lone = str(key.path) if key.public is not None and not key.is_safe else ""
-    return Local(warnings, tuple(KnownBackup(str(b.path), b.created) for b in found), lone)
+    local = Local(warnings, tuple(KnownBackup(str(b.path), b.created) for b in found))
+    own = key_state(platform.cluster, site)
+    lone = lone_key(platform.cluster, site, facts)
+    if lone and lone == own.public:
+        return replace(local, lone_key=str(own.path))
+    return replace(local, absent_key=lone)
 
 
 def diagnosis_shape(found: Diagnosis, shown: Iterable[Diagnosed] | None = None) -> dict[str, Any]:

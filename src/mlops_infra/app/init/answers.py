@@ -5,13 +5,17 @@ from __future__ import annotations
 import ipaddress
 import re
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final, Literal
 
 from mlops_infra.errors import UsageError
 from mlops_infra.model.sections.ranges import IP
 from mlops_infra.model.sections.values import is_dns_name
 
-__all__ = ["Answers", "NewHost", "Part", "address_of", "parse_host", "tidy_name"]
+__all__ = ["NOWHERE", "Answers", "BackupChoice", "NewHost", "Part", "address_of", "parse_host", "tidy_name"]
+
+NOWHERE: Final = "nowhere"
+type BackupChoice = dict[str, Any] | Literal["nowhere"]
+"""An entry of `backup.copies`, or the declaration that backups need no destination."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,8 +73,8 @@ class Answers:
     store_size: str | None = None
     """The size of the object store."""
     receiver: dict[str, Any] | None = None
-    backup_to: dict[str, Any] | None = None
-    """An entry of `backup.copies`."""
+    backup_to: BackupChoice | None = None
+    """None while nobody has decided."""
     parts: list[Part] = field(default_factory=list)
 
     @property

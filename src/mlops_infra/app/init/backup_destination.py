@@ -14,6 +14,7 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 
 from mlops_infra.app.backup.copies import fingerprint
+from mlops_infra.app.init.answers import NOWHERE, BackupChoice
 from mlops_infra.common.files import replace_file
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.backup import FolderDestination, S3Destination, SshDestination
@@ -27,6 +28,7 @@ FORMS = {
     "USER@HOST:/FOLDER": "another host, by SSH; with a port: ssh://USER@HOST:PORT/FOLDER",
     "https://HOST/BUCKET": "an S3 store",
     "s3://BUCKET REGION": "Amazon S3",
+    NOWHERE: "no destination, for a trial",
 }
 _S3_KEYS = {"access_key": {"env": "S3_KEY"}, "secret_key": {"env": "S3_SECRET"}}
 _IDENTITY = ".mlops-infra/backup-ssh-key"
@@ -43,12 +45,14 @@ _SSH = (
 _SYSTEM_FOLDERS = ("", "boot", "dev", "etc", "proc", "run", "sys", "tmp", "usr")
 
 
-def parse_destination(said: str) -> dict[str, Any]:
-    """Returns an entry of `backup.copies`. Raises ValueError, which repeats no login of a URL.
+def parse_destination(said: str) -> BackupChoice:
+    """Returns an entry of `backup.copies`, or NOWHERE. Raises ValueError, which repeats no login of a URL.
 
     A host is asked for its key unless the text has it.
     """
     said = said.strip()
+    if said.lower() == NOWHERE:
+        return NOWHERE
     if said.startswith("/"):
         return {"name": "vault", "folder": _folder(said)}
     if said.startswith(("s3:", "http:", "https:")):

@@ -9,7 +9,7 @@ from pathlib import Path
 from textwrap import wrap
 from typing import Any
 
-from mlops_infra.app.init.answers import Answers, NewHost, address_of
+from mlops_infra.app.init.answers import NOWHERE, Answers, NewHost, address_of
 from mlops_infra.app.site.gitignore import ignore_state
 from mlops_infra.common.files import replace_file
 from mlops_infra.errors import ConfigError, UsageError
@@ -25,6 +25,7 @@ __all__ = ["compose", "refuse_existing", "write_cluster_file"]
 
 SCHEMA = ".mlops-infra/cluster.schema.json"
 """Stored next to cluster.yaml, so that editors work offline."""
+_EXAMPLE_COPIES = "copies: [{name: vault, folder: {path: /mnt/nas/backups}}]"
 
 
 def compose(answers: Answers) -> str:
@@ -139,11 +140,14 @@ def _monitoring_lines(a: Answers) -> list[str]:
 def _backup_lines(a: Answers) -> list[str]:
     saved = "etcd and the ML database" if a.ml else "etcd"
     lines = [f"# Each night the masters back up {saved}."]
+    if a.backup_to == NOWHERE:
+        lines.append("# Nothing is copied elsewhere. For real work, replace `nowhere` by `copies`.")
+        return [*lines, "backup:", "  nowhere: true", f"  # {_EXAMPLE_COPIES}"]
     if a.backup_to:
         lines.append("# All volumes but those of metrics and logs go to the destination in `copies`, and so does etcd.")
         return [*lines, "backup:", f"  copies: [{_flow(a.backup_to)}]"]
     lines.append("# Volumes are in no backup yet. They need a destination in `copies`: `s3`, `ssh` or `folder`.")
-    return [*lines, "# backup:", "#   copies: [{name: vault, folder: {path: /mnt/nas/backups}}]"]
+    return [*lines, "# backup:", f"#   {_EXAMPLE_COPIES}"]
 
 
 def _metallb_lines(a: Answers) -> list[str]:

@@ -19,6 +19,7 @@ from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.doctor.view import View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.backup import BackupSettings
 from mlops_infra.phases.addon.capabilities import Reports, StatusLines
 from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.lifecycle.patch import boot_of, kernel_probe, updates_of
@@ -77,6 +78,7 @@ class Overview:
     """By the name of an add-on."""
     plan: Plan | None = None
     phases: tuple[Phase, ...] = ()
+    backup_settings: BackupSettings = field(default_factory=BackupSettings)
 
 
 def overview_of(platform: Platform) -> Overview:
@@ -87,7 +89,7 @@ def overview_of(platform: Platform) -> Overview:
     examined = examine(platform, more={API: frozenset(of_addons), **updates})
     seen, platform, cluster = examined.observation, examined.platform, examined.platform.cluster
     now = datetime.now(UTC)
-    last = newest_backup(View(cluster, seen, now, local=workstation_state(platform)))
+    last = newest_backup(View(cluster, seen, now, local=workstation_state(platform, seen.facts)))
     return Overview(
         now,
         platform.status(seen),
@@ -100,6 +102,7 @@ def overview_of(platform: Platform) -> Overview:
         {addon.name: lines for addon in having(Reports) if (lines := addon.status(cluster, seen))},
         examined.plan,
         examined.phases,
+        cluster.backup,
     )
 
 

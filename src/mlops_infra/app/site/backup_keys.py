@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.app.site.physical_disks import is_on_another_disk
+from mlops_infra.app.site.secrets import keep
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.cluster import Cluster
@@ -16,12 +18,14 @@ from mlops_infra.model.site import Site
 
 __all__ = [
     "KeyState",
+    "copied_keys",
     "ensure_key",
     "export_key",
     "identities",
     "key_path",
     "key_state",
     "new_key",
+    "note_copy",
     "recipients",
     "write_new",
 ]
@@ -36,10 +40,12 @@ class KeyState:
     public: str | None
     exported: str | None
     others: tuple[str, ...]
+    has_copy: bool = False
+    """Whether the key was exported to a place other than its own disk."""
 
     @property
     def is_safe(self) -> bool:
-        return self.exported is not None or bool(self.others)
+        return self.has_copy or bool(self.others)
 
 
 def key_path(site: Site) -> Path:
@@ -51,6 +57,29 @@ def _export_record(site: Site) -> Path:
     return site.directory / "backup-key.exported"
 
 
+def _copies_record(site: Site) -> Path:
+    return site.directory / "backup-key.copied"
+
+
+def copied_keys(site: Site) -> list[str]:
+    """The public keys of which this workstation knows that their private key has a second copy."""
+    record = _copies_record(site)
+    return record.read_text("utf-8", "replace").split() if record.is_file() else []
+
+
+def note_copy(site: Site, copy: Path | None) -> str:
+    """Notes that this workstation's key has a second copy, and returns the public key.
+
+    `copy` is its file, or None if it went to a terminal or a program. A file that would be lost together with the key
+    does not count: then nothing is noted, and the result is empty.
+    """
+    if copy is not None and not (copy.is_file() and is_on_another_disk(copy, key_path(site))):
+        return ""
+    public = str(identities([key_path(site)])[0].to_public())
+    keep(site, _copies_record(site), "".join(f"{key}\n" for key in sorted({*copied_keys(site), public})))
+    return public
+
+
 def key_state(cluster: Cluster, site: Site) -> KeyState:
     """The state of the keys. Creates none."""
     path = key_path(site)
@@ -60,7 +89,7 @@ def key_state(cluster: Cluster, site: Site) -> KeyState:
         public = next((ln.partition("public key:")[2].strip() for ln in lines if "public key:" in ln), "")
     exported = _export_record(site).read_text("utf-8").strip() if _export_record(site).is_file() else None
     others = tuple(r for r in cluster.backup.recipients if r != public)
-    return KeyState(path, public, exported, others)
+    return KeyState(path, public, exported, others, public in copied_keys(site))
 
 
 def new_key() -> tuple[str, Secret]:
@@ -130,14 +159,16 @@ def recipients(cluster: Cluster, site: Site, recorded: Iterable[str] = ()) -> li
 
 
 def export_key(site: Site, to: Path | None) -> Secret:
-    """Returns the file of the private key, writes it to `to` (0600; never replaces a file), and records the export.
+    """Returns the file of the private key, writes it to `to` (0600; never replaces a file), and notes the time.
 
     Raises InfraError when there is no key yet or `to` cannot be written.
     """
     path = key_path(site)
     if not path.exists():
         raise InfraError(
-            "There is no backup key yet", cause="The first backup creates it.", remedy="mlops-infra backup etcd"
+            "This workstation has no backup key yet",
+            cause="The first `up` or the first backup creates it, on the workstation that runs it.",
+            remedy=f"Run this command there, or put a copy of the key at {path}.",
         )
     identities([path])
     text = path.read_text("utf-8")

@@ -30,6 +30,7 @@ __all__ = [
     "SecretGenerator",
     "existing_secret",
     "generated_for",
+    "recorded_key",
     "secret_sources",
     "source_named",
 ]
@@ -110,7 +111,7 @@ def generated_for(
     for name in LASTING:
         if name not in secret_sources(cluster) and (earlier := _known(name, site, record)):
             secrets[name] = earlier
-    own, recorded = key_state(cluster, site).public, _recorded_key(site, record)
+    own, recorded = key_state(cluster, site).public, recorded_key(site, record)
     is_dropped = recorded in dropped
     recipient = own if is_dropped or not recorded else recorded
     if is_dropped and own in dropped:
@@ -172,7 +173,8 @@ def _known(name: str, site: Site, record: Record | None) -> Secret | None:
     return None
 
 
-def _recorded_key(site: Site, record: Record | None) -> str:
+def recorded_key(site: Site, record: Record | None) -> str:
+    """The platform's public backup key as the masters or this workstation have noted it; empty if neither has."""
     if record is not None and record.recipient:
         return record.recipient
     return site.recipient.read_text("utf-8", "replace").strip() if site.recipient.is_file() else ""

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.first_install import backup_decision_findings
 from mlops_infra.app.site.generated import Generated, SecretGenerator, generated_for
 from mlops_infra.app.site.guards import (
     format_findings,
@@ -44,6 +45,7 @@ class Truth:
         yield from value_findings(context, request, record, seen)
         yield from secret_findings(context, record, generated, seen)
         yield from recipient_findings(context.cluster, record, generated, request.drop_recipient)
+        yield from backup_decision_findings(context.cluster, request, record, seen.api)
 
     def staleness(self, site: Site, record: Record, *, overwrite: bool) -> tuple[PreflightFinding, ...]:
         """What speaks against this release, or against cluster.yaml unless this command has edited it itself."""

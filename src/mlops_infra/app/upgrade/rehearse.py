@@ -152,6 +152,7 @@ def _write_site(copy: Site, bundle: Path, keys: Sequence[Any], start: str) -> Cl
     # The copy cannot reach any destination, and would report that.
     with suppress(ConfigError):
         remove_value(copy.config, ("backup", "copies"))
+    set_value(copy.config, ("backup", "nowhere"), value=True)
     set_value(copy.config, ("backup", "schedule", "enabled"), value=False)
     cluster = load_cluster(copy.config, extra_check=check_pinned, strict=False, running=known_values(copy)).cluster
     if cluster.lb.external:

@@ -12,11 +12,17 @@ from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.evidence.objects import volume_nodes
 from mlops_infra.doctor.probes import OBJECTS, control_plane_of_masters
 from mlops_infra.doctor.view import KnownBackup, View
+from mlops_infra.model.checks.ml import ml_backup_gap
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT
 from mlops_infra.phases.volumes import LEFT_OUT, METRICS, SINCE, UNIT
 
-__all__ = ["newest_backup"]
+__all__ = ["KEY_CHECKS", "newest_backup"]
+
+KEY_CHECKS = ("backup.keycopy", "backup.key")
+"""The checks that read what the workstation and the masters know of the backup key."""
+_ADD_DESTINATION = "add a destination below `backup.copies` in cluster.yaml, then mlops-infra up"
 
 _SUCCESS, _FAILURE, _MISSING = "last_success_timestamp_seconds", "last_failure_timestamp_seconds", "missing_copies"
 
@@ -103,6 +109,42 @@ def _scheduled(view: View, last: KnownBackup | None, *, old: bool) -> Verdict:
     return OK
 
 
+@Check.named("backup.destination", Severity.WARNING, scope="cluster")
+def _destination(view: View, _: str) -> Verdict:
+    """Do the nightly backups have the data of the ML stores? They need a destination in `backup.copies`, the schedule,
+    and backups of local-path volumes. `backup.nowhere: true` declares that this data needs no backup."""
+    gap = ml_backup_gap(view.cluster)
+    if gap is None:
+        return OK
+    if not _any_master_responded(view):
+        return Skipped("no master responded")
+    return Finding(
+        gap.message,
+        gap.hint if view.cluster.backup.copies else "",
+        "they are lost with the disks of their nodes",
+        f"{_steps_to_save_ml(view.cluster)}   # or declare that they need none: `backup.nowhere: true`",
+        is_root_cause=True,
+    )
+
+
+def _any_master_responded(view: View) -> bool:
+    return any(view.responded(master.name) for master in view.cluster.hosts.masters)
+
+
+def _steps_to_save_ml(cluster: Cluster) -> str:
+    if not cluster.storage.is_ours:
+        return f"back up the volumes of the class {cluster.storage.claimed} with the tools of that storage"
+    return _steps_to_save_volumes(cluster)
+
+
+def _steps_to_save_volumes(cluster: Cluster) -> str:
+    steps = ["`backup.volumes.enabled: true`"] * (not cluster.backup.volumes.enabled)
+    steps += ["a destination below `backup.copies`"] * (not cluster.backup.copies)
+    if not cluster.backup.schedule.enabled:
+        steps.append("`backup.schedule.enabled: true`")
+    return f"add {' and '.join(steps)} in cluster.yaml, then mlops-infra up"
+
+
 @Check.named("backup.none", Severity.WARNING, scope="cluster", needs=control_plane_of_masters, advice=True)
 def _none(view: View, _: str) -> Verdict:
     """Is there a backup? Advice until the first `mlops-infra backup etcd` or the first scheduled backup."""
@@ -112,7 +154,8 @@ def _none(view: View, _: str) -> Verdict:
         "there is no backup yet",
         "",
         "if most masters lose their disks, the cluster is lost",
-        "mlops-infra backup etcd",
+        # A bundle from before the first destination would be the wrong one to restore later.
+        "mlops-infra backup etcd" if view.cluster.backup.copies else _ADD_DESTINATION,
     )
 
 
@@ -128,21 +171,49 @@ def _only_here(view: View, _: str) -> Verdict:
         f"backups are only {' and '.join(where)}",
         "",
         "if these machines are lost, the backups are lost too",
-        "add a destination below `backup.copies` in cluster.yaml, then mlops-infra backup copy",
+        f"{_ADD_DESTINATION} && mlops-infra backup copy" if view.local.backups else _ADD_DESTINATION,
     )
 
 
+@Check.named("backup.keycopy", Severity.WARNING, scope="cluster")
+def _key_copy(view: View, _: str) -> Verdict:
+    """Could the backups of the ML stores be decrypted without one workstation? Their key needs a second copy: an export
+    to another disk, a terminal or a program, or a further key in `backup.recipients`. The masters note each export, so
+    all workstations get the same answer. With `backup.nowhere: true` and no destination, backup.key advises instead."""
+    return _lone_key(view) if _needs_key_copy(view.cluster) else OK
+
+
 @Check.named("backup.key", Severity.WARNING, scope="cluster", advice=True)
-def _lone_key(view: View, _: str) -> Verdict:
-    """Could the backups be decrypted without the workstation? Bundles are encrypted. Advice from the first backup until
-    the key is exported, or cluster.yaml has a second recipient."""
-    if not view.local.lone_key:
+def _key(view: View, _: str) -> Verdict:
+    """Could the backups be decrypted without the workstation? The same as backup.keycopy, as advice for a platform that
+    has no ML stores, or declares that they need no backup."""
+    return OK if _needs_key_copy(view.cluster) else _lone_key(view)
+
+
+def _needs_key_copy(cluster: Cluster) -> bool:
+    return cluster.ml.has_own_stores and (bool(cluster.backup.copies) or not cluster.backup.nowhere)
+
+
+def _lone_key(view: View) -> Verdict:
+    if not view.local.lone_key and not view.local.absent_key:
         return OK
+    if not _any_master_responded(view):
+        return Skipped("no master responded, and they know whether the key has a copy")
+    if view.local.lone_key:
+        return Finding(
+            f"the only key that decrypts the backups is on the workstation: {view.local.lone_key}",
+            "",
+            "if the workstation is lost, no backup can be read",
+            "mlops-infra backup key export FILE   # on another disk; or use a second `backup.recipients`",
+            is_root_cause=True,
+        )
     return Finding(
-        f"the only key that decrypts the backups is on the workstation: {view.local.lone_key}",
+        "the only key that decrypts the backups is not on this workstation, and has no known copy",
         "",
-        "if the workstation is lost, no backup can be read",
-        "mlops-infra backup key export FILE   # store it elsewhere; or use a second `backup.recipients`",
+        "if the workstation that has it is lost, no backup can be read",
+        "mlops-infra backup key export FILE   # on that workstation. "
+        f"If the key is lost, replace it: mlops-infra up --drop-recipient {view.local.absent_key}",
+        is_root_cause=True,
     )
 
 
@@ -204,12 +275,8 @@ def _unsaved(view: View, _: str) -> Verdict:
     claims = sorted(volume_nodes(view).keys() - {*LEFT_OUT})
     if view.cluster.backup.saves_volumes or not claims:
         return OK
-    steps = ["`backup.volumes.enabled: true`"] * (not view.cluster.backup.volumes.enabled)
-    steps += ["a destination below `backup.copies`"] * (not view.cluster.backup.copies)
-    if not view.cluster.backup.schedule.enabled:
-        steps.append("`backup.schedule.enabled: true`")
     return Finding(
         f"no backup has the data of local volumes: {', '.join(claims[:4])}{', …' * (len(claims) > 4)}",
         cause="it is lost with the disk of its node",
-        remedy=f"{' and '.join(steps)} in cluster.yaml, then mlops-infra up",
+        remedy=_steps_to_save_volumes(view.cluster),
     )

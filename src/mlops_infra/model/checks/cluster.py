@@ -236,18 +236,16 @@ def check_mirrors(cluster: Cluster) -> Iterator[ConfigFinding]:
 
 
 def check_backup(cluster: Cluster) -> Iterator[ConfigFinding]:
-    """Scheduled backups need a copy outside the masters, ML data needs a schedule, and `keep_days` one meaning."""
+    """Scheduled backups need a copy outside the masters, and `keep_days` needs one meaning."""
     if cluster.backup.is_age_undecided:
         message = "`backup.keep_days` removes no old bundles; in the first release it did"
         hint = "set `backup.remove_by_age` to `true` or `false`, or answer in `mlops-infra backup prune`"
         yield ConfigFinding(("backup", "keep_days"), message, hint, warning=True)
-    # Where the ML stores cannot be backed up at all, `check_ml` warns.
-    can_save_ml = cluster.ml.has_own_stores and cluster.backup.saves_volumes and cluster.storage.is_ours
-    if can_save_ml and not cluster.backup.schedule.enabled:
-        message = f"{cluster.unsaved_ml_data} are in no backup, unless somebody runs `mlops-infra backup volumes`"
-        hint = "set `backup.schedule.enabled: true`, then run `mlops-infra up`"
-        yield ConfigFinding(("backup", "schedule", "enabled"), message, hint, warning=True)
-    if cluster.backup.schedule.enabled and not cluster.backup.copies:
+    saves_nightly = cluster.backup.saves_volumes and cluster.backup.schedule.enabled and cluster.storage.is_ours
+    if cluster.backup.nowhere and saves_nightly:
+        message = "`backup.nowhere` is set, but backups go to `backup.copies`"
+        yield ConfigFinding(("backup", "nowhere"), message, "remove `backup.nowhere`", warning=True)
+    if cluster.backup.schedule.enabled and not cluster.backup.copies and not cluster.backup.nowhere:
         message = "scheduled backups are stored on the masters only, and are lost with them"
         yield ConfigFinding(
             ("backup", "schedule", "enabled"), message, "add a copy destination to `backup.copies`", warning=True

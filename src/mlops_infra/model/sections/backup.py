@@ -190,6 +190,9 @@ class BackupSettings(Section):
     It needs `keep_days` in the file. Where that is set and this is not, `backup prune` asks once."""
     copies: tuple[CopyDestination, ...] = ()
     """Copy destinations for each new bundle."""
+    nowhere: bool = False
+    """True declares that the ML data needs no backup, as in a trial. A new platform with ML stores needs this or a
+    destination in `copies`. It switches no backup off."""
     ml_database: bool = True
     """Each master dumps MLflow's database every night, and one does before a new MLflow migrates it. Set `false` only
     if others back up the site's own PostgreSQL."""
