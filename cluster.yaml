@@ -6,9 +6,9 @@
 #                               └──► worker-1 worker-2 worker-3     HTTP and HTTPS, through NodePorts
 #
 # Only `name`, `ssh.user` and `hosts` are required. All other values are the defaults and can be removed, except those
-# marked "site", which depend on your network, and "reference": this platform has older versions than a new one gets, and
-# ingress-nginx. `mlops-infra validate` checks the file, `mlops-infra config show` prints it with all defaults, and
-# docs/reference/cluster-yaml.md explains every key.
+# marked "site", which depend on your network, and "reference": this platform has older versions than a new one gets,
+# ingress-nginx, and open node ports (`lb.ingress.proxy_protocol`, `ingress.https_only`). `mlops-infra validate` checks the
+# file, `mlops-infra config show` prints it with all defaults, and docs/reference/cluster-yaml.md explains every key.
 
 name: mlops
 
@@ -100,7 +100,8 @@ lb:
     https_port: 443
     http_node_port: 32624
     https_node_port: 31316
-    proxy_protocol: false         # true: the ingress controller gets the address of each client, at these node ports:
+    proxy_protocol: false         # reference; by default the ingress controller gets the address of each client, the
+                                  # firewall closes the two node ports above, and HAProxy uses these:
     proxy_http_node_port: 30062
     proxy_https_node_port: 30063
   balance: roundrobin             # roundrobin | leastconn
@@ -132,6 +133,7 @@ ingress:
   # image: registry.example/ingress-nginx:v1.11.5-patched   # for nginx
   # traefik_image: registry.example/traefik@sha256:…
   # domain: ml.example.com        # HTTPS for all names below it, also for Grafana, Prometheus, Alertmanager and the logs
+  https_only: false               # reference; by default `domain` closes the node ports of monitoring and logs to the LAN
   # tls: {certificate: keys/wildcard.crt, key: keys/wildcard.key}   # default: from a CA of the platform
 
 # Persistent volumes. With local-path a volume is a directory on the node where its pod first ran: the pod cannot move to
@@ -248,6 +250,7 @@ host:
 # Additional configuration of the components, merged into the generated one. Values given here take precedence.
 containerd:
   config: {}
+  drop_net_raw: true              # containers start without NET_RAW, with which a pod can pose as another
   # allow_signals: true           # for running nodes with Ubuntu 26.04: see `mlops-infra explain cri.signals`
 kubelet:
   config: {}                      # for instance {maxPods: 200}

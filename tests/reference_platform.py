@@ -17,12 +17,15 @@ from mlops_infra.model.site import Site
 
 _SETTINGS = (
     "ingress.controller",
+    "ingress.https_only",
+    "lb.ingress.proxy_protocol",
     "network.backend",
     "security.encrypt_secrets",
     "logging.store",
     "monitoring.replicas",
     "monitoring.grafana.volume",
     "containerd.max_open_files",
+    "containerd.drop_net_raw",
     "kubelet.protect_platform",
     "kubelet.config.systemReserved",
     "kubelet.config.kubeReserved",

@@ -15,7 +15,7 @@ from released.surface import surface
 RELEASES = sorted((Path(__file__).parent / "released").glob("*.txt"))
 ARRIVES = "a running platform gets the new default with its next `up`"
 STAYS = "a running platform keeps it, and only a new one gets the new default"
-CHANGED = {}
+CHANGED = {"default lb.ingress.proxy_protocol false": ARRIVES}
 """The lines of the list that are no longer true, each with its reason."""
 
 

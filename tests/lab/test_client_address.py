@@ -2,12 +2,11 @@
 
 import json
 import subprocess
-import sys
-from contextlib import contextmanager
 
 import pytest
 from failure_site import DOMAIN, KUBECTL, LB, configure, fetch
-from platform_lab import WEBSITE, wait_for, website
+from ingress_site import no_request_is_lost
+from platform_lab import wait_for, website
 
 pytestmark = [
     pytest.mark.lab,
@@ -34,24 +33,11 @@ def site(shipped):
     shipped.json("up", "--yes", "--no-smoke", "--allow-data-loss")
 
 
-@contextmanager
-def no_request_is_lost(lab):
-    poll = [sys.executable, "-m", "mlops_infra.lab.poll", "3600", "20", "10", LB, f"http://{WEBSITE}/"]
-    child = subprocess.Popen(["ip", "netns", "exec", f"lab{lab.instance}-net", *poll], stdout=subprocess.PIPE)
-    try:
-        yield
-    finally:
-        child.terminate()
-        seen = json.loads(child.communicate()[0])
-    assert seen["requests"] > 20
-    assert not seen["failed"] + seen["unready"]
-
-
 def up(lab, **changes):
     configure(lab.config, **changes)
     if "controller" in changes.get("ingress", ()):
         lab("--lab", "mirror", "build", timeout=1500)
-    with no_request_is_lost(lab):
+    with no_request_is_lost(lab, LB):
         lab.json("up", "--yes", "--no-smoke", timeout=900)
     assert lab.json("plan")["empty"]
 

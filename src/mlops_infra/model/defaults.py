@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from mlops_infra.model.client_address import proxy_senders
 from mlops_infra.model.cluster import Cluster
 
 __all__ = ["ARRIVING", "KEPT", "Arriving", "Kept"]
@@ -102,6 +103,23 @@ ARRIVING: tuple[Arriving, ...] = (
         "security.firewall",
         "a firewall keeps other machines from pods, Services' addresses, etcd, kubelets and "
         "metrics, while node ports stay open",
+    ),
+    Arriving(
+        "lb.ingress.proxy_protocol",
+        "Ingresses see the address of each client of HAProxy instead of a node's, so their allow-lists begin to apply; "
+        "with several nodes, other machines no longer reach the node ports of the ingress controller",
+        applies=lambda cluster: bool(proxy_senders(cluster)) and bool(cluster.pod_nodes),
+    ),
+    Arriving(
+        "ingress.https_only",
+        "other machines reach monitoring and logs by their HTTPS names, "
+        "and no longer at their node ports and MetalLB's addresses",
+        applies=lambda cluster: bool(cluster.ingress.domain) and (cluster.has_monitoring or cluster.logging.enabled),
+    ),
+    Arriving(
+        "containerd.drop_net_raw",
+        "containerd restarts while the pods keep running, and new containers have NET_RAW only if they add it",
+        applies=lambda cluster: not all(node.adopted for node in cluster.nodes),
     ),
     Arriving("backup.schedule.enabled", "the masters back up etcd every night"),
     Arriving(

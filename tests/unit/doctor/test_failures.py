@@ -5,6 +5,7 @@ from sick import NOW, Platform, cluster_of, deployment, item, node, pod
 from test_checks import COPIED, listed
 from test_more_checks import has, watched
 
+from mlops_infra.addons.ingress.nginx import INGRESS_CONFIG
 from mlops_infra.core import ApiObject, CommandFact
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.checks import backup
@@ -29,10 +30,11 @@ def pod_of(name, home, *, ready):
     return made
 
 
-def with_allow_list(**more):
+def with_allow_list(settings=None, **more):
     made, ingress = Platform(cluster=cluster_of(**more)), item("Ingress", "admin")
     ingress["metadata"]["annotations"] = {"nginx.ingress.kubernetes.io/allowlist-source-range": "10.0.0.0/8"}
     made.api[p.INGRESSES] = (ingress, item("Ingress", "open"))
+    made.api[INGRESS_CONFIG] = {"data": settings or {}}
     return made
 
 
@@ -98,6 +100,11 @@ def test_all_pods_of_coredns_on_one_node_are_advice():
 def test_allow_lists_are_reported_until_the_proxy_protocol_is_on():
     assert with_allow_list().only.finding.evidence == "shop/admin"
     assert not with_allow_list(lb={"ingress": {"proxy_protocol": True}}).findings
+
+
+def test_allow_lists_are_reported_where_nginx_believes_the_clients_header():
+    found = with_allow_list(settings={"use-forwarded-headers": "true"}, lb={"ingress": {"proxy_protocol": True}})
+    assert "an address that the client can choose" in found.only.finding.brief
 
 
 def test_an_ingress_that_claims_a_name_of_the_platform_is_named():

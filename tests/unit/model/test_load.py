@@ -82,7 +82,8 @@ def test_defaults_in_the_example_are_correct() -> None:
     cluster = load_cluster(EXAMPLE).cluster
     bare = load(
         "name: mlops\nssh: {user: ubuntu}\n"
-        "ingress: {controller: nginx}\nnetwork: {backend: vxlan}\nlogging: {store: none}\n"
+        "ingress: {controller: nginx, https_only: false}\nlb: {ingress: {proxy_protocol: false}}\n"
+        "network: {backend: vxlan}\nlogging: {store: none}\n"
         "hosts:\n  lb: [{name: lb-1, address: 10.110.190.21}]\n  masters: [{name: m1, address: 10.110.190.22}]\n"
     ).cluster
     site = {"hosts", "metallb", "network", "control_plane_endpoint", "versions"}

@@ -116,6 +116,17 @@ def test_the_status_has_parts_targets_and_addresses(make: Callable[..., Cluster]
     assert state_shape(state)["targets"] == [{"job": "etcd", "up": 1, "down": []}]
 
 
+def test_the_status_names_no_address_that_https_has_replaced(make):
+    ingress = {"domain": "ml.example.test", "https_only": True}
+    text = state_text(state_of(make(ingress=ingress), answered(), (UP, QUIET, QUIET)), PLAIN)
+    assert "https://grafana.ml.example.test" in text
+    assert "http://" not in text
+    opened = make(ingress=ingress, security={"firewall": False}, monitoring={"allow_from": ["10.9.0.0/16"]})
+    text = state_text(state_of(opened, answered(), (UP, QUIET, QUIET)), PLAIN)
+    assert "http://10.0.0.100:3000" in text
+    assert "http://10.0.2.1:30300" in text
+
+
 def test_a_missing_pod_a_target_that_is_down_and_an_alert_are_reported(make: Callable[..., Cluster]) -> None:
     down = target(DOWN, "down")
     firing = vector({"alertname": "KubeletDown", "severity": "critical", "node": "w-1", "job": "kubelet"})

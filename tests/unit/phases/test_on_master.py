@@ -37,7 +37,7 @@ def load(tmp_path):
 def config_on(host, cluster, context):
     (step,) = (step for step in lb_phase(cluster, context).steps if step.host == host)
     (file,) = (one for one in step.resources if one.id == "file:/etc/haproxy/haproxy.cfg")
-    return file.data.decode()
+    return file.resource.data.decode()
 
 
 def test_haproxy_on_the_master_leaves_the_port_of_the_api_alone(load, context):

@@ -13,25 +13,24 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from mlops_infra.addons.ingress import nginx as ingress_nginx
 from mlops_infra.addons.ingress import traefik as ingress_traefik
 from mlops_infra.addons.ingress.certificate import certificate, no_certificate
 from mlops_infra.addons.ingress.entry_points import CONTROLLER_LABELS, NAMESPACE, NODE_PORTS, entry_objects
 from mlops_infra.addons.ingress.reserved import policy_objects
+from mlops_infra.addons.ingress.site_settings import ObjectsWithSiteSettings
 from mlops_infra.addons.ingress.traefik import TRAEFIK
 from mlops_infra.addons.ingress.wildcard import CERTIFICATE, authority, wildcard_resources, wildcard_timer
-from mlops_infra.core import ApiObject, Resource
+from mlops_infra.core import ApiObject, Resource, StepId
 from mlops_infra.kube.objects import selector_text
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Deployment
 from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
-from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects, ApiReady
-from mlops_infra.resources.api_leaves import differences, undeclared_entries
 
 __all__ = ["ADDON"]
 
@@ -42,24 +41,16 @@ _DELETION_NOTE = "{} serves by then, at the same node ports and addresses"
 def _nginx(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     """Traefik is deleted after ingress-nginx is ready."""
     made = ingress_nginx.objects(context.manifest("ingress_nginx"), cluster)
-    declared, ready = addon_resources("NGINX ingress controller", made, inventory=NAME)
-    if isinstance(declared, ApiObjects) and ingress_nginx.shares_settings(made):
-        declared = replace(declared, compare=_without_entries_of_the_site, owns_data=False)
+    title = "NGINX ingress controller"
     wildcard, named = wildcard_resources(cluster, context.tls)
     return (
-        declared,
+        ObjectsWithSiteSettings(title, made, inventory=NAME),
         certificate(),
         *wildcard,
-        ready,
+        ApiReady(title, tuple(one for one in made if one["kind"] == "Deployment")),
         *named,
         ApiObjects("Traefik", (), inventory=TRAEFIK, parting=_DELETION_NOTE.format("ingress-nginx")),
     )
-
-
-def _without_entries_of_the_site(wanted: Mapping[str, Any], found: Mapping[str, Any]) -> list[str]:
-    theirs = undeclared_entries(wanted, found)
-    ours = {key: value for key, value in (found.get("data") or {}).items() if key not in theirs}
-    return differences(wanted, {**found, "data": ours})
 
 
 def _traefik(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
@@ -100,6 +91,10 @@ class Ingress(RunsOnHosts, HasInputs, IsMonitored, Reports):
         # The node ports come first: other Services could get them at random.
         ports, *others = chosen(cluster, context) if self.is_installed(cluster) else _none()
         return ports, ApiObjects("Reserved host names", policy_objects(cluster), inventory="host-names"), *others
+
+    def after(self, cluster: Cluster) -> Iterable[StepId]:
+        # HAProxy stops using the PROXY protocol before the controller's ports for it close.
+        return (StepId("lb", host.name) for host in haproxy_hosts(cluster))
 
     def images(self, cluster: Cluster, host: Host | None = None) -> tuple[str, ...]:
         own = cluster.ingress.traefik_image if cluster.ingress.controller == TRAEFIK else None

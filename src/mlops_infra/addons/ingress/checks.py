@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+from mlops_infra.addons.ingress.client_address import reads_address_itself
+from mlops_infra.addons.ingress.nginx import INGRESS_CONFIG
 from mlops_infra.addons.ingress.reserved import claims, has_policy
-from mlops_infra.core import Absent, ApiObject
+from mlops_infra.core import Absent, Probe
 from mlops_infra.doctor.check import (
     NO_API,
     OK,
@@ -22,12 +26,12 @@ from mlops_infra.doctor.probes import INGRESSES, OBJECTS, ingress
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.ingress_service import INGRESS_LB
 from mlops_infra.kube.objects import Object
+from mlops_infra.model.client_address import proxy_senders
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import haproxy_hosts
 
 __all__ = ["CHECKS"]
 
-INGRESS_CONFIG = ApiObject("v1", "ConfigMap", "ingress-nginx-controller", "ingress-nginx")
 _INGRESS = "ingress-nginx/ingress-nginx-controller"
 _RANGES = tuple(f"ingress.kubernetes.io/{kind}-source-range" for kind in ("whitelist", "allowlist", "denylist"))
 
@@ -83,7 +87,7 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
 def _hides_clients(cluster: Cluster) -> bool:
     if cluster.ingress.controller == "none":
         return False
-    return cluster.lb.on_master or (bool(cluster.hosts.lb) and not cluster.lb.ingress.proxy_protocol)
+    return proxy_senders(cluster) != haproxy_hosts(cluster)
 
 
 @Check.named(
@@ -154,16 +158,18 @@ def _ingress_address(view: View) -> Verdict:
     )
 
 
-@Check.named(
-    "ingress.allowlists",
-    Severity.WARNING,
-    scope="cluster",
-    api=lambda cluster: frozenset({INGRESSES} if _hides_clients(cluster) else ()),
-)
+def _allow_list_probes(cluster: Cluster) -> frozenset[Probe[Any]]:
+    if cluster.ingress.controller == "nginx" and proxy_senders(cluster):
+        return frozenset({INGRESSES, INGRESS_CONFIG})
+    return frozenset({INGRESSES} if _hides_clients(cluster) else ())
+
+
+@Check.named("ingress.allowlists", Severity.WARNING, scope="cluster", api=_allow_list_probes)
 def _allow_lists(view: View, _: str) -> Verdict:
     """Do the allow-lists of Ingresses see the client's address? Without the PROXY protocol, requests through HAProxy
-    seem to come from the pod network. Reports Ingresses that allow or deny by address."""
-    if not _hides_clients(view.cluster):
+    seem to come from the pod network. With a site's own `use-forwarded-headers`, ingress-nginx believes what the client
+    says. Reports Ingresses that allow or deny by address."""
+    if not _allow_list_probes(view.cluster):
         return OK
     listed = view.api(INGRESSES)
     if listed is None or isinstance(listed, Absent):
@@ -171,15 +177,33 @@ def _allow_lists(view: View, _: str) -> Verdict:
     names = [one.full_name for one in map(Object, listed) if any(k.endswith(_RANGES) for k in one.annotations)]
     if not names:
         return OK
+    subject = names[0] if len(names) == 1 else f"{len(names)} Ingresses"
+    if not _hides_clients(view.cluster):
+        return _address_from_header(view, subject)
     remedy = "`lb.ingress.proxy_protocol: true` in cluster.yaml, then mlops-infra up"
-    if view.cluster.lb.on_master:
+    if view.cluster.lb.on_master and not view.cluster.network.is_ours:
         remedy = f"replace `lb.on_master` by a host in `hosts.lb` with {remedy}"
     return Finding(
-        f"{names[0] if len(names) == 1 else f'{len(names)} Ingresses'}: allow-lists see the address of a node, not of "
-        "the client",
+        f"{subject}: allow-lists see the address of a node, not of the client",
         first_lines(names, 6),
         "through HAProxy allowed clients are refused, and a list of internal networks admits everybody",
         remedy,
+        is_root_cause=True,
+    )
+
+
+def _address_from_header(view: View, subject: str) -> Verdict:
+    """Reports the site's own settings with which ingress-nginx ignores the address that HAProxy sends."""
+    config = view.api(INGRESS_CONFIG)
+    if config is None:
+        return NO_API
+    if isinstance(config, Absent) or not reads_address_itself(config.get("data") or {}):
+        return OK
+    return Finding(
+        f"{subject}: allow-lists see an address that the client can choose",
+        f"ConfigMap {_INGRESS}",
+        "`use-forwarded-headers`, `enable-real-ip`, `use-proxy-protocol` or a `real_ip_header` there overrides HAProxy",
+        "unless only a proxy of yours can reach HAProxy, remove that setting from the ConfigMap, then mlops-infra up",
         is_root_cause=True,
     )
 

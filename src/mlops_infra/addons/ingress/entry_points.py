@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 from mlops_infra.addons.ingress.client_address import PORTS
+from mlops_infra.model.client_address import proxy_node_ports, proxy_senders
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.placement import spread
 
-__all__ = ["ANY_CONTROLLER", "CLASS", "CONTROLLER_LABELS", "NAMESPACE", "NODE_PORTS", "entry_objects", "keep_available"]
+__all__ = [
+    "ANY_CONTROLLER",
+    "CLASS",
+    "CONTROLLER_LABELS",
+    "NAMESPACE",
+    "NODE_PORTS",
+    "entry_objects",
+    "keep_available",
+    "traffic_policy",
+]
 
 NAMESPACE = "ingress-nginx"
 NODE_PORTS = "ingress-nginx-controller"
@@ -22,8 +32,25 @@ ANY_CONTROLLER = {"mlops-infra.io/selects": "any-controller"}
 def entry_objects(cluster: Cluster) -> tuple[Manifest, ...]:
     """The objects that both controllers need. Those that ingress-nginx has in its own manifest are taken from there."""
     return manifests(
-        "ingress/entry-points", cluster, labels=CONTROLLER_LABELS, any_controller=ANY_CONTROLLER, proxy_ports=PORTS
+        "ingress/entry-points",
+        cluster,
+        labels=CONTROLLER_LABELS,
+        any_controller=ANY_CONTROLLER,
+        traffic_policy=traffic_policy(cluster),
+        proxy_ports=PORTS,
+        proxy_node_ports=proxy_node_ports(cluster),
     )
+
+
+def traffic_policy(cluster: Cluster) -> str:
+    """Returns the `externalTrafficPolicy` of the plain node ports.
+
+    `Local` keeps the address of a client that bypasses HAProxy. With several nodes each must answer HAProxy's checks,
+    so there the firewall closes these ports instead.
+    """
+    if proxy_senders(cluster) and len(cluster.nodes) == 1:
+        return "Local"
+    return "Cluster"
 
 
 def keep_available(cluster: Cluster, deployment: Manifest) -> None:

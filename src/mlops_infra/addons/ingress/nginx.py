@@ -2,32 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.addons.ingress.client_address import nginx_settings
 from mlops_infra.addons.ingress.entry_points import (
     ANY_CONTROLLER,
     CONTROLLER_LABELS,
+    NAMESPACE,
     NODE_PORTS,
     entry_objects,
     keep_available,
+    traffic_policy,
 )
 from mlops_infra.addons.ingress.names import TRANSFER_SECONDS
 from mlops_infra.addons.ingress.wildcard import CERTIFICATE
+from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import addon_images, pinned_digests
 from mlops_infra.phases.addon.manifests import find_object, unknown_manifest
 from mlops_infra.render import parse_documents
 
-__all__ = ["CONTROLLER", "SECRET", "WEBHOOK", "WEBHOOK_SERVICE", "objects", "shares_settings"]
+__all__ = ["ACCESS_LOG", "CONTROLLER", "INGRESS_CONFIG", "SECRET", "WEBHOOK", "WEBHOOK_SERVICE", "objects"]
 
 CONTROLLER = "ingress-nginx-controller"
+INGRESS_CONFIG = ApiObject("v1", "ConfigMap", CONTROLLER, NAMESPACE)
 SECRET = WEBHOOK = "ingress-nginx-admission"  # noqa: S105 - names of objects
 WEBHOOK_SERVICE = "ingress-nginx-controller-admission"
 _WHAT = "ingress-nginx"
 _METRICS_PORT = 10254
-_ACCESS_LOG = {
+ACCESS_LOG = {
     "log-format-escape-json": "true",
     "log-format-upstream": (
         '{"msg":"$request","ClientHost":"$remote_addr","RequestMethod":"$request_method","RequestHost":"$host",'
@@ -52,8 +56,8 @@ def objects(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
     try:
         _patch_service(find_object(documents, "Service", NODE_PORTS, what=_WHAT), cluster)
         _patch_deployment(find_object(documents, "Deployment", CONTROLLER, what=_WHAT), cluster)
-        settings = nginx_settings(cluster) if cluster.lb.ingress.proxy_protocol else {}
-        settings |= (_ACCESS_LOG if cluster.logging.enabled else {}) | (_FOR_STORES if cluster.ml.has_stores else {})
+        settings = nginx_settings(cluster)
+        settings |= (ACCESS_LOG if cluster.logging.enabled else {}) | (_FOR_STORES if cluster.ml.has_stores else {})
         if settings:
             config = find_object(documents, "ConfigMap", CONTROLLER, what=_WHAT)
             config["data"] = (config.get("data") or {}) | settings
@@ -64,11 +68,6 @@ def objects(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
         raise unknown_manifest(_WHAT, f"{error} is missing") from error
     has = {(one["kind"], one["metadata"]["name"]) for one in documents}
     return (*documents, *(one for one in entry_objects(cluster) if (one["kind"], one["metadata"]["name"]) not in has))
-
-
-def shares_settings(made: Iterable[Mapping[str, Any]]) -> bool:
-    """Whether the ConfigMap among these objects has only the entries for the stores, which leave the site's own."""
-    return any(one["kind"] == "ConfigMap" and one.get("data") == _FOR_STORES for one in made)
 
 
 def _of_certgen(document: Mapping[str, Any]) -> bool:
@@ -83,6 +82,7 @@ def _patch_service(service: dict[str, Any], cluster: Cluster) -> None:
     for port in service["spec"]["ports"]:
         port["nodePort"] = pinned[port["name"]]
     service["spec"]["selector"] = dict(CONTROLLER_LABELS)
+    service["spec"]["externalTrafficPolicy"] = traffic_policy(cluster)
     service["metadata"].setdefault("labels", {}).update(ANY_CONTROLLER)
 
 

@@ -18,7 +18,15 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.phases.addon.capabilities import HasInputs, HasWebPages, IsMonitored, OnHost, RunsOnHosts
+from mlops_infra.phases.addon.capabilities import (
+    HasInputs,
+    HasWebPages,
+    HostPort,
+    IsMonitored,
+    OnHost,
+    RunsOnHosts,
+    UsesPorts,
+)
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -29,7 +37,7 @@ if TYPE_CHECKING:
 __all__ = ["ADDON"]
 
 
-class Logging(RunsOnHosts, HasInputs, GuardsPlans, HasWebPages, IsMonitored):
+class Logging(RunsOnHosts, HasInputs, GuardsPlans, HasWebPages, IsMonitored, UsesPorts):
     recorded_secrets = (LOG_PASSWORD,)
 
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
@@ -55,6 +63,11 @@ class Logging(RunsOnHosts, HasInputs, GuardsPlans, HasWebPages, IsMonitored):
         sysctls = {"vm.max_map_count": "1048576"} if cluster.logging.is_elk and host in cluster.pod_nodes else {}
         own = OnHost(sysctls, packages=("curl",), disk={"logs": cluster.logging.volume})
         return own if self.is_installed(cluster) else OnHost()
+
+    def ports(self, cluster: Cluster, role: str) -> Iterable[HostPort]:
+        # The firewall still admits the hosts, which send their journals there.
+        if cluster.ingress.closes_plain_http:
+            yield HostPort("page", cluster.logging.node_port, "log store")
 
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         yield journals_phase

@@ -96,8 +96,10 @@ class Monitoring(RunsOnHosts, UsesPorts, HasInputs, GuardsPlans, HasWebPages, Is
 
     def ports(self, cluster: Cluster, role: str) -> Iterable[HostPort]:
         yield HostPort("scraped", 9100, must_be_free=True)
-        if not cluster.has_monitoring_login:
+        if cluster.ingress.closes_plain_http or not cluster.has_monitoring_login:
             yield HostPort("page", cluster.monitoring.prometheus.node_port, "Prometheus")
+        if cluster.ingress.closes_plain_http:
+            yield HostPort("page", cluster.monitoring.grafana.node_port, "Grafana")
 
     def scraped_ports(self, cluster: Cluster, role: str) -> Iterable[int]:
         return metrics_ports(cluster, role)

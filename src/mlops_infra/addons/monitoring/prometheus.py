@@ -13,6 +13,7 @@ from mlops_infra.addons.monitoring.login import NAMESPACE, PASSWORD_FILE, protec
 from mlops_infra.addons.monitoring.scrape import HAPROXY_PASSWORD, MOUNT, scrape_config
 from mlops_infra.addons.monitoring.standby import entry_services, instances
 from mlops_infra.core import bracketed
+from mlops_infra.model.client_address import proxy_senders
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.releases.addons import traits
@@ -73,7 +74,7 @@ def prometheus_config(cluster: Cluster) -> str:
         login={"username": cluster.monitoring.login.user, "password_file": PASSWORD_FILE}
         if cluster.has_monitoring_login
         else None,
-        proxied=cluster.lb.ingress.proxy_protocol,
+        proxied=bool(proxy_senders(cluster)),
         own_jobs=[scrape_config(job, is_strict=is_strict) for job in cluster.monitoring.scrape],
         ingress=cluster.ingress.controller != "none",
         logging=LOGS if has_store(cluster) else None,

@@ -23,9 +23,10 @@ def instances(cluster: Cluster, name: str, others: list[str]) -> dict[str, Manif
 def entry_services(cluster: Cluster, name: str, program: str, port: int, node_port: int) -> tuple[Manifest, ...]:
     """The Service `name` with a node port, and `name`-lb with a MetalLB address."""
     proxy: Manifest = {"selector": labels("failover"), "target": program} if cluster.has_monitoring_standby else {}
+    has_https_name = program == "grafana" or cluster.has_monitoring_login
+    is_closed = has_https_name and cluster.ingress.closes_plain_http
+    address = balanced(cluster, cluster.monitoring.allow_from, is_closed=is_closed)
     return (
         web_service(name, NAMESPACE, program, port, node_port=node_port, **proxy),
-        web_service(
-            f"{name}-lb", NAMESPACE, program, port, **proxy, **balanced(cluster, cluster.monitoring.allow_from)
-        ),
+        web_service(f"{name}-lb", NAMESPACE, program, port, **proxy, **address),
     )

@@ -122,11 +122,13 @@ def state_of(cluster: Cluster, facts: Facts, responses: tuple[Any, ...]) -> Moni
     up, firing = active_targets(responses[0]), samples(responses[1])
     nodes = cluster.pod_nodes
     ports = [p["nodePort"] for s in ours if s["spec"].get("type") == "NodePort" for p in s["spec"]["ports"]]
+    if cluster.ingress.closes_plain_http and cluster.security.has_firewall:
+        ports = []
     return MonitoringState(
         known=True,
         installed=bool(parts),
         parts=parts,
-        addresses=_addresses(ours),
+        addresses=_open_addresses(cluster, ours),
         node_ports=tuple(f"http://{nodes[0].node_address}:{port}" for port in sorted(ports, reverse=True) if nodes),
         names={name: url for name in ("prometheus", "grafana", "alertmanager") if (url := web_url(cluster, name))},
         has_login=cluster.has_monitoring_login,
@@ -154,6 +156,16 @@ def _parts(facts: Facts) -> Iterable[Part]:
                 status = item.get("status") or {}
                 replicas = item["spec"].get("replicas", 0) if wanted == "replicas" else status.get(wanted, 0)
                 yield Part(item["metadata"]["name"], status.get(available, 0), replicas)
+
+
+def _open_addresses(cluster: Cluster, services: Iterable[Item]) -> dict[str, str]:
+    """Returns MetalLB's addresses, without those that admit only the hosts because the program has an HTTPS name."""
+    addresses = _addresses(services)
+    if not cluster.ingress.closes_plain_http or cluster.monitoring.allow_from:
+        return addresses
+    if cluster.has_monitoring_login:
+        return {}
+    return {name: url for name, url in addresses.items() if name != "Grafana"}
 
 
 def _addresses(services: Iterable[Item]) -> dict[str, str]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.proxy import check_proxy
+from mlops_infra.model.client_address import proxy_node_ports, proxy_senders
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.suggest import did_you_mean
 from mlops_infra.model.loading.tree import Keys
@@ -28,8 +29,11 @@ _CHATS = {
 def check_addons(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Checks of the add-ons that involve more than one key; disabled add-ons are skipped."""
     yield from check_proxy(cluster)
-    if cluster.lb.ingress.proxy_protocol and (not cluster.hosts.lb or cluster.ingress.controller == "none"):
-        message = "the PROXY protocol needs a host in `hosts.lb` and an ingress controller of this program"
+    if cluster.lb.ingress.proxy_protocol and not proxy_senders(cluster):
+        message = (
+            "the PROXY protocol needs an ingress controller of this program, "
+            "and a host in `hosts.lb` or `lb.on_master` with Flannel"
+        )
         yield ConfigFinding(("lb", "ingress", "proxy_protocol"), message, "remove it")
     if cluster.metrics.enabled:
         yield from _check_metrics(cluster)
@@ -47,7 +51,7 @@ def node_ports(cluster: Cluster) -> tuple[tuple[Keys, int], ...]:
         (("lb", "ingress", "http_node_port"), ingress.http_node_port),
         (("lb", "ingress", "https_node_port"), ingress.https_node_port),
     ]
-    ports += ((("lb", "ingress", f"proxy_{name}_node_port"), port) for name, port in ingress.proxy_node_ports.items())
+    ports += ((("lb", "ingress", f"proxy_{name}_node_port"), port) for name, port in proxy_node_ports(cluster).items())
     if monitoring.enabled:
         ports.append((("monitoring", "prometheus", "node_port"), monitoring.prometheus.node_port))
         ports.append((("monitoring", "grafana", "node_port"), monitoring.grafana.node_port))

@@ -207,7 +207,7 @@ def _ipv6_alone(cluster: Cluster, *, has_ranges: bool) -> ConfigFinding:
 def check_sizes(cluster: Cluster) -> Iterator[ConfigFinding]:
     """The pod network has a block for each node; the service network has at most 20 host bits."""
     pods = ipaddress.ip_network(cluster.network.pod_cidr)
-    block = _block(cluster, pods.version)
+    block = cluster.kubeadm.node_prefix(pods.version)
     nodes = len(cluster.nodes)
     room = 2 ** (block - pods.prefixlen) if pods.prefixlen <= block else 0
     if nodes > room:
@@ -230,13 +230,6 @@ def check_sizes(cluster: Cluster) -> Iterator[ConfigFinding]:
     if services.num_addresses < 16:
         message = f"`network.service_cidr` {services} is too small: kubeadm needs at least 10 addresses"
         yield ConfigFinding(("network", "service_cidr"), message, "use a larger network, such as a /16", later=True)
-
-
-def _block(cluster: Cluster, version: int) -> int:
-    """The prefix length of the pod network of one node."""
-    given, flag = cluster.kubeadm.controller_manager_args, "node-cidr-mask-size"
-    text = given.get(flag) or given.get(f"{flag}-ipv{version}", "")
-    return int(text) if text.isdecimal() else 24 if version == 4 else 64
 
 
 def _networks(cluster: Cluster) -> Iterator[KeyedRange]:

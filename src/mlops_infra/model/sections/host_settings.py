@@ -85,6 +85,9 @@ class Containerd(Section):
     max_open_files: int | None = 1048576
     """`LimitNOFILE` of the systemd unit. All pods inherit it. With `null` it is the package's value, which gives them
     1024 with containerd 2."""
+    drop_net_raw: bool = True
+    """Containers start without the capability `NET_RAW`, with which a pod can pose as another pod of its node. A pod
+    can still add it where the Pod Security level is `privileged`. It has no effect on `adopted` hosts."""
     allow_signals: bool | None = None
     """Sets `kernel.apparmor_restrict_unprivileged_unconfined` to 0 on nodes whose kernel has it, until containerd is
     2.3.8 or 2.4.3. With Ubuntu 26.04's value the processes of a container cannot signal each other. `true`: on all
@@ -144,3 +147,11 @@ class Kubeadm(Section):
     certificates, not other files of the master."""
     kube_proxy: Settings = Field(default_factory=dict)
     """Fields of KubeProxyConfiguration, merged recursively into the generated ones."""
+
+    def node_prefix(self, version: int) -> int:
+        """Returns the prefix length of one node's pod network, for this version of IP."""
+        flag = "node-cidr-mask-size"
+        text = self.controller_manager_args.get(flag) or self.controller_manager_args.get(f"{flag}-ipv{version}", "")
+        if text.isdecimal():
+            return int(text)
+        return 24 if version == 4 else 64

@@ -39,6 +39,9 @@ class IngressController(Section):
     log store get one each. DNS must lead `*.DOMAIN` to the load balancer."""
     tls: Tls | None = None
     """Default: a CA of the platform issues and renews the certificate; `mlops-infra ingress ca` prints it."""
+    https_only: bool = True
+    """With `domain`, the node ports and MetalLB's addresses of monitoring and logs accept only the platform's own
+    machines and the networks in `allow_from`, because passwords reach them in clear text."""
 
     @model_validator(mode="after")
     def _can_serve_names(self) -> Self:
@@ -52,6 +55,11 @@ class IngressController(Section):
     def component(self) -> str:
         """The controller's name in `versions`."""
         return "traefik" if self.controller == "traefik" else "ingress_nginx"
+
+    @property
+    def closes_plain_http(self) -> bool:
+        """Whether `https_only` has an effect."""
+        return self.https_only and self.domain is not None
 
     @property
     def health_path(self) -> str:

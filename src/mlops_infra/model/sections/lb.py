@@ -35,17 +35,14 @@ class Ingress(Section):
     """The node port of the ingress controller for HTTP on every node."""
     https_node_port: NodePort = 31316
     """The node port of the ingress controller for HTTPS on every node."""
-    proxy_protocol: bool = False
-    """True: HAProxy tells the ingress controller the address of each client, which allow-lists and logs need."""
+    proxy_protocol: bool | None = None
+    """Whether HAProxy tells the ingress controller the address of each client, which allow-lists and logs need. With
+    several nodes the firewall then closes the two node ports above, at which clients would have the address of a node.
+    Default: yes, unless hosts are `adopted`. With `on_master` it needs Flannel."""
     proxy_http_node_port: NodePort = 30062
     """The node port for HTTP with the PROXY protocol."""
     proxy_https_node_port: NodePort = 30063
     """The node port for HTTPS with the PROXY protocol."""
-
-    @property
-    def proxy_node_ports(self) -> dict[str, int]:
-        """By `http` and `https`; empty without the PROXY protocol."""
-        return {"http": self.proxy_http_node_port, "https": self.proxy_https_node_port} if self.proxy_protocol else {}
 
 
 class Timeouts(Section):

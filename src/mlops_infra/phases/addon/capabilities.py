@@ -111,7 +111,7 @@ class HealthCount(NamedTuple):
 class HostPort(NamedTuple):
     """A TCP port. Pods read `scraped` ones; nodes ask for `health`, and talk to `peers`, also by UDP.
 
-    A `page` is a node port without a login.
+    A `page` is a node port that the firewall closes to other machines: it has no login, or there is an HTTPS name.
     """
 
     use: Literal["scraped", "health", "peers", "page"]

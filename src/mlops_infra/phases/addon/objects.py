@@ -148,10 +148,17 @@ def volume_claim(cluster: Cluster, name: str, inside: str, size: str | None) -> 
     return [claim | sized] if size and cluster.storage.claimed else []
 
 
-def balanced(cluster: Cluster, allow_from: Sequence[str]) -> Manifest:
-    """The fields of a LoadBalancer Service that admits only these networks; by default the hosts' network."""
-    hosts = (f"{host.node_address}/{128 if ':' in host.node_address else 32}" for host in cluster.all_hosts)
-    sources = allow_from or ([cluster.network.node_cidr] if cluster.network.node_cidr else hosts)
+def balanced(cluster: Cluster, allow_from: Sequence[str], *, is_closed: bool = False) -> Manifest:
+    """The fields of a LoadBalancer Service that admits only these networks.
+
+    By default it admits the hosts' network, or with `is_closed` only the hosts.
+    """
+    if allow_from:
+        sources = list(allow_from)
+    elif cluster.network.node_cidr and not is_closed:
+        sources = [cluster.network.node_cidr]
+    else:
+        sources = [f"{host.node_address}/{128 if ':' in host.node_address else 32}" for host in cluster.all_hosts]
     # `Local` preserves the client's address, which is what the restriction checks.
     kind = {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False, "externalTrafficPolicy": "Local"}
-    return kind | {"loadBalancerSourceRanges": list(sources)}
+    return kind | {"loadBalancerSourceRanges": sources}

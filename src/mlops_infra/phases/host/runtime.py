@@ -26,6 +26,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.host.base_spec import base_spec_file, cri_settings
 from mlops_infra.phases.host.declared import declared_file
 from mlops_infra.phases.host.distribution_containerd import unless_distribution_containerd
 from mlops_infra.phases.host.kubelet_flags import KubeletFlags, kubelet_flags
@@ -101,6 +102,9 @@ def containerd_config(cluster: Cluster, host: Host | None = None) -> str:
             }
         },
     }
+    if cluster.containerd.drop_net_raw:
+        of_site = cluster.containerd.config.get("plugins", {}).get(CRI, {})
+        ours = deep_merged(ours, {"plugins": {CRI: cri_settings(of_site)}})
     for addon in host_needs(cluster, host) if host else ():
         ours = deep_merged(ours, addon.containerd)
     return _HEADER + to_toml(deep_merged(ours, cluster.containerd.config))
@@ -143,7 +147,9 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
     settings = node_settings(cluster, host)
     # kubeadm gives new nodes of an adopted cluster the settings of the others.
     configured = tuple(LeftAlone(one, JOINED) for one in settings) if cluster.is_adopted else settings
-    runtime = tuple(map(OnRunningNode, kept(host, (_unit_settings(cluster, restart), containerd, config))))
+    # Before the configuration that names it.
+    spec = (base_spec_file(restart),) if cluster.containerd.drop_net_raw else ()
+    runtime = tuple(map(OnRunningNode, kept(host, (_unit_settings(cluster, restart), containerd, *spec, config))))
     managers = ManagerPolicies(configured[0], flags)
     # Before the flag that names their folder.
     thresholds = () if cluster.is_adopted else (DiskThresholds(cluster),)

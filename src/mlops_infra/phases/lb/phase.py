@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from mlops_infra.core import API, Command, Phase, Resource, Step, StepId
+from mlops_infra.model.client_address import proxy_node_ports, proxy_senders, sends_from_masters
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.service import Reason, ServingNode
@@ -59,38 +60,55 @@ def lb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
 
 def _step_on_master(cluster: Cluster, context: PhaseContext, host: Host) -> Step:
     """HAProxy is not held here, because `hosts patch` leaves the held packages of a node alone."""
-    config = _config_file(_master_config(cluster, context, host))
+    config: Resource = _master_file(cluster, context, host, proxied=False)
+    if sends_from_masters(cluster):
+        config = AsItIs(config, _master_file(cluster, context, host, proxied=True))
     resources = _resources(cluster, config, is_held=False)
     # After `runtime`: two steps of one host must not wait for each other's lock on apt.
     return Step(NAME, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
 
 
 def client_address_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Each load balancer begins to use the PROXY protocol once the ingress controller has accepted it from there."""
-    steps: tuple[Step, ...] = ()
-    if cluster.lb.ingress.proxy_protocol and cluster.pod_nodes:
-        wait = render(
-            "haproxy/accepted.sh.j2", port=cluster.lb.ingress.proxy_http_node_port, host=cluster.endpoint_name,
-            addresses=[node.node_address for node in cluster.pod_nodes], path=cluster.ingress.health_path,
-        )  # fmt: skip
-        switch, ready = ProxyOn(_file(cluster, context, proxied=True), wait), frozenset({StepId("ingress-ready", API)})
-        steps = tuple(
-            Step("client-address", host.name, (switch,), needs=frozenset({StepId(NAME, host.name)}), after=ready)
-            for host in cluster.hosts.lb
-        )
-    return Phase("client-address", "PROXY protocol", steps)
+    """Each HAProxy begins to use the PROXY protocol once the ingress controller has accepted it from there."""
+    senders = proxy_senders(cluster) if cluster.pod_nodes else ()
+    return Phase("client-address", "PROXY protocol", tuple(_switch(cluster, context, host) for host in senders))
+
+
+def _switch(cluster: Cluster, context: PhaseContext, host: Host) -> Step:
+    """Returns the step that turns the PROXY protocol on in one HAProxy."""
+    if host in cluster.hosts.lb:
+        file = _file(cluster, context, proxied=True)
+        servers = cluster.pod_nodes
+    else:
+        file = _master_file(cluster, context, host, proxied=True)
+        servers = (host,)
+    wait = render(
+        "haproxy/accepted.sh.j2",
+        port=cluster.lb.ingress.proxy_http_node_port,
+        host=cluster.endpoint_name,
+        addresses=[node.node_address for node in servers],
+        path=cluster.ingress.health_path,
+    )
+    return Step(
+        "client-address",
+        host.name,
+        (ProxyOn(file, wait),),
+        needs=frozenset({StepId(NAME, host.name)}),
+        after=frozenset({StepId("ingress-ready", API)}),
+    )
 
 
 def haproxy_config(cluster: Cluster, context: PhaseContext, *, proxied: bool = False) -> str:
     """haproxy.cfg. It contains the password of the statistics page. `proxied`: with the PROXY protocol."""
-    ports = cluster.lb.ingress.proxy_node_ports if proxied else {}
+    ports = proxy_node_ports(cluster) if proxied else {}
     return _render(cluster, context, cluster.hosts.masters, cluster.pod_nodes, ports)
 
 
-def _master_config(cluster: Cluster, context: PhaseContext, host: Host) -> str:
+def _master_file(cluster: Cluster, context: PhaseContext, host: Host, *, proxied: bool) -> File:
     """haproxy.cfg of a master. Its own node ports lead to the ingress controller on any node, so the file does not
     change when other nodes join, leave or are in maintenance."""
-    return _render(cluster, replace(context, maintenance=frozenset()), (), (host,), {})
+    ports = proxy_node_ports(cluster) if proxied else {}
+    return _config_file(_render(cluster, replace(context, maintenance=frozenset()), (), (host,), ports))
 
 
 def _render(
@@ -133,7 +151,7 @@ def _render(
 def haproxy_file(cluster: Cluster, context: PhaseContext) -> Resource:
     """HAProxy is reloaded after a change. It can turn the PROXY protocol off, but not on."""
     plain = _file(cluster, context, proxied=False)
-    return AsItIs(plain, _file(cluster, context, proxied=True)) if cluster.lb.ingress.proxy_protocol else plain
+    return AsItIs(plain, _file(cluster, context, proxied=True)) if proxy_senders(cluster) else plain
 
 
 def _file(cluster: Cluster, context: PhaseContext, *, proxied: bool) -> File:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from mlops_infra.model.client_address import proxy_node_ports
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host, Role
@@ -113,10 +114,26 @@ def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
     if cluster.network.has_tunnel:
         yield Guarded("Flannel", (str(_VXLAN),), ("nodes",), ("udp",))
     yield from (Guarded(p.title, (str(p.number),), ("nodes",)) for p in of_addons if p.use == "health")
+    yield from _ingress_guards(cluster)
     if is_strict:
         yield Guarded("node ports", (NODE_PORTS,), ("hosts", "pods"), ("tcp", "udp"))
     else:
         yield from (Guarded(p.title, (str(p.number),), ("hosts", "pods")) for p in of_addons if p.use == "page")
+
+
+def _ingress_guards(cluster: Cluster) -> Iterator[Guarded]:
+    """Yields the node ports at which a client of the ingress controller could have another address than its own."""
+    proxied = proxy_node_ports(cluster)
+    if not proxied:
+        return
+    # At another node's port a master's pod has the address of the master, whose PROXY header is believed.
+    yield Guarded("ingress with the PROXY protocol", tuple(map(str, proxied.values())), ("hosts",))
+    # A single node keeps the client's address there. An external load balancer may use these ports.
+    if len(cluster.nodes) > 1 and not cluster.lb.external:
+        ports = cluster.lb.ingress
+        yield Guarded(
+            "ingress without HAProxy", (str(ports.http_node_port), str(ports.https_node_port)), ("hosts", "pods")
+        )
 
 
 def tcp_targets(cluster: Cluster, host: Host) -> tuple[tuple[str, int], ...]:
@@ -171,7 +188,7 @@ def services(cluster: Cluster) -> Iterator[Service]:
     if cluster.ingress.controller != "none":
         entrances = tuple(host.node_address for host in haproxy_hosts(cluster))
         yield Service(entrances, (CLIENTS,), (lb.ingress.http_port, lb.ingress.https_port))
-        node_ports = (lb.ingress.http_node_port, lb.ingress.https_node_port, *lb.ingress.proxy_node_ports.values())
+        node_ports = (lb.ingress.http_node_port, lb.ingress.https_node_port, *proxy_node_ports(cluster).values())
         yield Service(serving, balancers, node_ports)
     for port in _peer_ports(cluster):
         yield from (Service(nodes, nodes, (port,), protocol) for protocol in ("tcp", "udp"))
