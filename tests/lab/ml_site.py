@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 from urllib.parse import quote
 
-from failure_site import configure, fetch
+from failure_site import configure
 from instances import free_instance
 from platform_lab import MAIN, PlatformLab, wait_for
 from ruamel.yaml import YAML
@@ -109,14 +109,10 @@ def primary(lab):
 
 
 def series(lab, query):
-    _, body = fetch(lab, f"http://10.119.42.11:30900/api/v1/query?query={quote(query)}", "-K", prometheus_login(lab))
+    """Asks from the master, because `ingress.domain` closes Prometheus' node port to other machines."""
+    url = shlex.quote(f"http://10.119.42.11:30900/api/v1/query?query={quote(query)}")
+    body = lab.on("master-1", f"curl -sg --noproxy '*' -m 5 -H @/etc/mlops-infra/monitoring-login {url}", check=False)
     return json.loads(body or "{}").get("data", {}).get("result", [])
-
-
-def prometheus_login(lab):
-    file = lab.config.with_name("prometheus-login")
-    file.write_text(f'user = "admin:{(lab.state / "secrets/monitoring-login").read_text().strip()}"\n')
-    return str(file)
 
 
 def keeper(lab, program):
