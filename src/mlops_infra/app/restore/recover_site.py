@@ -10,7 +10,7 @@ from typing import Any
 
 from mlops_infra.app.backup.bundle import Manifest, extract, verify
 from mlops_infra.app.restore.bundled_values import bundled_values, value_files
-from mlops_infra.app.site.backup_keys import key_path, write_new
+from mlops_infra.app.site.backup_keys import key_path, note_copy, write_new
 from mlops_infra.app.site.record import RECIPIENT, SECRETS, digest_of, secrets_in
 from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
@@ -55,6 +55,7 @@ def recover_site(bundle: Path, key_files: Sequence[Path], identities: Sequence[A
     own = key_path(site)
     if key_files and not own.exists():
         _write(own, key_files[0].read_bytes())
+        note_copy(site, key_files[0])
         written.append(own)
     return Recovered(manifest.cluster.name, tuple(written))
 

@@ -17,7 +17,7 @@ from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.capabilities.data import ManagesCopies
 from mlops_infra.app.change import Person, PlatformChange, change
-from mlops_infra.app.doctor.diagnose import examine
+from mlops_infra.app.doctor.diagnose import examine, with_backup_choices_as_advice
 from mlops_infra.app.foreign_losses import Cause, Loss, losses_by
 from mlops_infra.app.platform import Platform, open_platform
 from mlops_infra.app.restore.endpoint_callers import read_callers
@@ -274,7 +274,7 @@ def _prove(platform: Platform, person: Person, steps: StepTimer) -> Proof:
     steps.start("doctor")
     # With the user's add-ons, which the restore has left alone.
     with open_platform(replace(platform.request, restores=False), person.ask_secret) as again:
-        diagnosis = examine(again).diagnosis
+        diagnosis = with_backup_choices_as_advice(examine(again).diagnosis)
     person.show(diagnosis)
     steps.start("")
     return Proof(converged, smoke, diagnosis)
