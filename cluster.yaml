@@ -307,6 +307,7 @@ backup:
   #         access_key: {env: MLOPS_S3_ACCESS_KEY}, secret_key: {file: secrets/s3}}
   #  - name: nas                  # a folder on another disk, or on a NAS that all nodes have mounted
   #    folder: {path: /mnt/nas/backups}
+  nowhere: false                  # true: ML data needs no backup. A new platform with ML stores needs this or `copies`
   ml_database: true               # the masters dump MLflow's database each night, and before a migration
   schedule:                       # backups by the masters, without the workstation
     enabled: true
