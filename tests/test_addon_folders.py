@@ -38,8 +38,10 @@ SETTINGS = {
     "cli/lab.py": "ingress.domain",
     "app/next_steps.py": "ingress.domain",  # the DNS record that `up` asks for
     "app/restore/move.py": "ingress.domain",  # the DNS record that has to follow
+    "app/site/first_install.py": "ml.has_own_stores",  # whether a new platform needs the decision about backups
     "app/status.py": "ingress.domain ml.has_stores",  # whether it reads the ingress's address, and the grants
-    "doctor/checks/backup.py": "monitoring.backup_max_age",  # the key applies without monitoring too
+    # Only ML stores need the decision about backups, and the key of monitoring applies without monitoring too.
+    "doctor/checks/backup.py": "ml.has_own_stores monitoring.backup_max_age",
     "doctor/evidence/prometheus.py": "has_monitoring",  # whether the alerts of other add-ons can be asked for
     "doctor/probes.py": "ingress.component",  # HAProxy's backend
     "migrations/private_images.py": "ml.running ml.shared_images",  # the migrations of add-ons are in that folder too
