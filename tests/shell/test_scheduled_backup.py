@@ -13,7 +13,14 @@ from mlops_infra.model.sections.backup import SshDestination
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.operations.copy_commands import folder_guard
 from mlops_infra.operations.packed import tar_of
-from mlops_infra.phases.backup import DIRECTORY, SCRIPT, assignments, scheduled_script, ssh_settings
+from mlops_infra.phases.backup import (
+    DIRECTORY,
+    SCRIPT,
+    assignments,
+    scheduled_script,
+    ssh_settings,
+    withdrawn_keys_script,
+)
 from mlops_infra.phases.context import TEXTFILES
 
 pytestmark = needs_root
@@ -286,3 +293,18 @@ def test_a_folder_gets_copies_only_while_its_disk_is_mounted(master: Sandbox) ->
     rc, said = backup(master, "--now")
     assert rc == 0, said
     assert master.run("ls -A /mnt/nas/site").split() == bundles(master)
+
+
+def test_withdrawn_keys_are_noted_at_a_destination_once_it_responds(master: Sandbox) -> None:
+    key = "key" + "0a" * 16
+    vault(master)
+    # A stand-in: kubectl prints the annotations.
+    master.run(f"printf '#!/bin/sh\\necho \"{key} ../other\"\\n' >/usr/local/bin/kubectl; chmod 755 /usr/local/bin/*")
+    master.exchange(f"cat >{SCRIPT}", withdrawn_keys_script(has_s3=True).encode())
+    master.run("rm -rf /tmp/vault; : >/tmp/vault")
+    assert backup(master)[0] == 1
+    master.run("rm /tmp/vault")
+    assert backup(master) == (0, "")
+    assert master.run("ls -A /tmp/vault") == f"{key}.revoked\n"
+    master.run("rm -r /tmp/vault; : >/tmp/vault")
+    assert backup(master) == (0, ""), "a note is sent only once"

@@ -11,12 +11,14 @@ from mlops_infra.core import Handler, Phase, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.backup import CopyDestination, S3Destination, SshDestination
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE, folder_guard
+from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE, REVOKED, folder_guard
 from mlops_infra.operations.etcd_snapshot import snapshot_script
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.phases.per_host import phase_on_hosts
 from mlops_infra.phases.units import no_timer
+from mlops_infra.pod.contract.endpoints import ENDPOINT
+from mlops_infra.pod.contract.keys import KEY_ID, WITHDRAWN
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload
 
@@ -35,6 +37,7 @@ __all__ = [
     "scheduled_script",
     "ssh_settings",
     "window_of",
+    "withdrawn_keys_script",
 ]
 
 NAME = "backup"
@@ -47,6 +50,8 @@ DUMP_RECIPIENTS = "/etc/mlops-infra/ml-dumps/recipients"
 """The same public keys for the dumps of the ML database, which need no schedule."""
 DUMP_SCRIPT = "/usr/local/lib/mlops-infra/mlops-infra-ml-dump"
 _SERVICE = f"/etc/systemd/system/{UNIT}.service"
+_KEYS_UNIT = "mlops-infra-withdrawn-keys"
+_KEYS_SCRIPT = f"/usr/local/lib/mlops-infra/{_KEYS_UNIT}"
 _SLACK = 120
 """Seconds that a master's clock, and its view of the other masters' backups, may be late."""
 _WITHOUT_ETCDUTL = ("1.34.0", "1.34.1", "1.34.2")
@@ -91,6 +96,38 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         File(SCRIPT, script, mode=0o755),
         File(_SERVICE, render("backup/backup.service.j2", script=SCRIPT), notifies=(daemon_reload(),)),
         *backup_timer(cluster, UNIT),
+        *_withdrawn_keys_timer(cluster),
+    )
+
+
+def _withdrawn_keys_timer(cluster: Cluster) -> tuple[Resource, ...]:
+    """Users withdraw keys at the API, and cannot reach the destinations. So the masters tell the destinations."""
+    if not (cluster.workbench.enabled and cluster.backup.copies):
+        return ()
+    unit = f"/etc/systemd/system/{_KEYS_UNIT}"
+    service = render("backup/withdrawn-keys.service.j2", script=_KEYS_SCRIPT)
+    return (
+        File(_KEYS_SCRIPT, withdrawn_keys_script(has_s3=any(place.s3 for place in cluster.backup.copies)), mode=0o755),
+        File(f"{unit}.service", service, notifies=(daemon_reload(),)),
+        File(f"{unit}.timer", render("backup/withdrawn-keys.timer.j2"), notifies=(daemon_reload(),)),
+        UnitState(f"{_KEYS_UNIT}.timer", enabled=True, active=True),
+    )
+
+
+def withdrawn_keys_script(*, has_s3: bool) -> str:
+    return render(
+        "backup/withdrawn-keys.sh.j2",
+        settings=_SETTINGS,
+        state=f"{_SETTINGS}/noted-keys",
+        label=ENDPOINT,
+        output=f"jsonpath={{.items[*].metadata.annotations.{WITHDRAWN}}}",
+        pattern=KEY_ID,
+        suffix=REVOKED,
+        has_s3=has_s3,
+        put=PUT,
+        commit=COMMIT,
+        list=LIST,
+        remove=REMOVE,
     )
 
 

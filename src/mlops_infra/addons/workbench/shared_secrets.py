@@ -12,6 +12,7 @@ from typing import Any
 
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.app.access.leftovers import bound_accounts, is_unfinished
+from mlops_infra.app.access.revocations import note_revoked
 from mlops_infra.common.waiting import attempts
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import holds
@@ -129,8 +130,9 @@ class Namespace:
         for caller in keys.callers_of(secret["data"]):
             data[keys.entry_of(caller, is_old=True)] = secret["data"].get(keys.entry_of(caller)) if keeps_old else None
             data[keys.entry_of(caller)] = base64.b64encode(keys.new_key().encode()).decode()
-        unchanged = {"resourceVersion": secret["metadata"]["resourceVersion"]}
-        self._patch(f"secret/serve-{endpoint.name}", {"metadata": unchanged, "data": data})
+        patch = keys.change_patch(dict(secret), data)
+        self._patch(f"secret/serve-{endpoint.name}", patch)
+        note_revoked(self.admin.platform.context.site, keys.withdrawn_ids(patch["metadata"].get("annotations", {})))
         # Otherwise a kubelet takes up to two minutes to update the files of a pod.
         selector = f"{ENDPOINT}={endpoint.name}"
         self.admin.kubectl(

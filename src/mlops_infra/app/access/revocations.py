@@ -1,6 +1,7 @@
 """The grants that were revoked, kept where a restore does not take them back: on the workstation and beside the copies.
 
-Each is an empty file with the grant's id in its name, so no writer can undo what another has noted.
+Each is an empty file with the grant's id in its name, so no writer can undo what another has noted. The withdrawn
+keys of endpoints are noted in the same way, by their ids.
 """
 
 from __future__ import annotations

@@ -125,10 +125,8 @@ class Keys:
         refuse_old_gateway(self._session, self._endpoint)
         deployment = self._session.api("GET", f"deployments/serve-{self._endpoint}")
         data = {entry: key and _encoded(key) for entry, key in changes.items()}
-        # With its version the API refuses the change if somebody else has made one meanwhile.
-        unchanged = {"resourceVersion": secret["metadata"]["resourceVersion"]}
         try:
-            self._session.api("PATCH", self._path, {"metadata": unchanged, "data": data})
+            self._session.api("PATCH", self._path, keys.change_patch(secret, data))
         except ExistsError:
             raise InfraError("Somebody else has just changed these keys", remedy="Run the command again.") from None
         if deployment and not keys.are_mounted_in(deployment["spec"]["template"]):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import re
 import secrets
 from collections.abc import Iterable, Mapping
 
@@ -12,6 +13,11 @@ from mlops_infra.common.json_types import Json
 DEFAULT_CALLER, DEFAULT_ENTRY = "default", "KEY"
 """The caller that each endpoint has, and the entry with its key. Without it a gateway without a helper admits all."""
 OLD = "old"
+WITHDRAWN = "mlops/withdrawn-keys"
+"""The Secret's annotation with the ids of the keys that it has lost. A restore keeps these keys from coming back."""
+KEY_ID = "key[0-9a-f]{32}"
+_MOST_WITHDRAWN = 400
+"""Enough for a rotation of all keys of an endpoint, twice."""
 
 
 def new_key() -> str:
@@ -50,6 +56,32 @@ def fingerprint(keys: Mapping[str, bytes]) -> str:
 def fingerprint_of_secret(data: Mapping[str, str]) -> str:
     """Returns what a gateway reports when it has the keys in the `data` of this Secret."""
     return fingerprint({entry: base64.b64decode(key) for entry, key in data.items()})
+
+
+def key_id(encoded_key: str) -> str:
+    """Returns a name for a key in the `data` of a Secret. It does not reveal the key, which is long and random."""
+    return "key" + hashlib.sha256(encoded_key.encode()).hexdigest()[:32]
+
+
+def is_key_id(text: str) -> bool:
+    return re.fullmatch(KEY_ID, text) is not None
+
+
+def withdrawn_ids(annotations: Mapping[str, str]) -> list[str]:
+    return [word for word in annotations.get(WITHDRAWN, "").split() if is_key_id(word)]
+
+
+def change_patch(secret: Json, changes: Mapping[str, str | None]) -> Json:
+    """Returns the merge patch that sets these entries to encoded keys, or removes them, and records the lost keys."""
+    before = secret["data"]
+    remaining = {**before, **changes}.values()
+    lost = [key_id(key) for key in before.values() if key not in remaining]
+    # With its version the API refuses the change if somebody else has made one meanwhile.
+    metadata = {"resourceVersion": secret["metadata"]["resourceVersion"]}
+    if lost:
+        earlier = withdrawn_ids(secret["metadata"].get("annotations") or {})
+        metadata["annotations"] = {WITHDRAWN: " ".join([*earlier, *lost][-_MOST_WITHDRAWN:])}
+    return {"metadata": metadata, "data": dict(changes)}
 
 
 def are_mounted_in(pod: Json) -> bool:
