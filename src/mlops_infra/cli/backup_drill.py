@@ -15,7 +15,7 @@ __all__ = ["drill"]
 
 def drill(
     ctx: typer.Context,
-    bundle: str = typer.Argument("last", help="A path, a file name, or `last`."),
+    bundle: str = typer.Argument("last", help="A path, a file name, or `last`: the newest at any place."),
     on: str = typer.Option("", "--on", metavar="MASTER", help="Run on this master. Default: the last in cluster.yaml."),
     keys: list[Path] = typer.Option([], "--key", metavar="FILE", help="A private age key. Default: the site's."),
     volume: str = typer.Option("", "--volume", metavar="NAMESPACE/CLAIM", help="The volume. Default: a random one."),
@@ -29,13 +29,15 @@ def drill(
 
     Example:  mlops-infra backup drill
     """
-    from mlops_infra.app.backup.chosen import bundle_named, identities_of
+    from mlops_infra.app.backup.chosen import identities_of
     from mlops_infra.app.backup.drill import run_drill
+    from mlops_infra.app.backup.newest import bundle_to_drill
     from mlops_infra.ui.backup import steps_of
     from mlops_infra.ui.backup_drill import drill_shape, drill_text
 
     with flow.connected(options_of(ctx)) as (out, context, transport):
-        path, opened = bundle_named(context, bundle), identities_of(context, keys)
+        opened = identities_of(context, keys)
+        path = bundle_to_drill(context, transport, bundle, opened, out.aside).path
         done = run_drill(context, transport, path, opened, steps_of(out), on=on or None)
     out.text(drill_text(done, out.style))
     if not (context.cluster.backup.saves_volumes or volume):

@@ -42,6 +42,8 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
         f"{manifest.etcd['revision']}, etcd {manifest.etcd['version']}, {versions_text(manifest.versions)}",
         "",
     ]
+    if plan.fetched_from:
+        lines.insert(1, f"fetched    from {plan.fetched_from}")
     if plan.resumes:
         lines += [
             f"{style.note('note:')} a restore of this bundle was interrupted ({plan.token}) and continues: finished "
@@ -72,6 +74,10 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
         lines.append(f"  join       {', '.join(plan.rejoined)}: under the same names, with their labels and pods")
     lines.append("  check      up, smoke, doctor")
     lines += [f"             {text}" for text in plan.new_defaults]
+    if plan.file_changes:
+        lines += ["", f"{style.warn('cluster.yaml:')} `up` applies this file, which differs from that of the bundle:"]
+        lines += [f"    {line}" for line in first_lines(plan.file_changes, _SHOWN)]
+        lines.append(f"If yours is older, move it away first: mlops-infra backup unpack {plan.bundle} --key FILE")
     lines += ["", "Persistent volumes are not in a bundle: their contents stay as they are now."]
     if plan.has_volumes:
         lines.append(
@@ -83,7 +89,8 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
         lines += [
             "",
             f"The endpoints {', '.join(plan.endpoints)} go back to the versions that this bundle has.",
-            "So do their keys: one that was withdrawn since works again, and a newer one stops working.",
+            "A newer key stops working. A withdrawn one stays out if the cluster, a destination or this workstation "
+            "has a record of that.",
             "One that was released after the last backup of volumes, or twice since this bundle, may lack its archive.",
             "The last step names it. To fix it, run this with its model or command: mlops serve --keep --name NAME",
         ]
@@ -114,6 +121,7 @@ def plan_shape(plan: RestorePlan) -> dict[str, Any]:
     loss = plan.loss
     return {
         "bundle": str(plan.bundle),
+        "fetched_from": plan.fetched_from or None,
         "cluster": plan.manifest.cluster.name,
         "created": plan.manifest.created,
         "revision": plan.manifest.etcd["revision"],
@@ -166,11 +174,26 @@ def _result(out: Output, done: Restored) -> None:
         for one in done.volumes.snapshots:
             lacks = "" if one.is_complete else out.style.warn("; it lacks objects: mlops-infra ml status")
             out.text(f"volume     {one.claim} on {one.node}, as of {one.time:%Y-%m-%d %H:%M} UTC{lacks}")
+        for line in _later_volume_lines(done, out.style):
+            out.text(line)
         if lines := [*_schedule_lines(done, out.style), *_key_lines(done, out.style), *_grant_lines(done, out.style)]:
             out.text(joined(lines))
         return
     out.text("\n" + results_text(done.run.results, out.style))
     out.aside(f"full log: {done.run.directory}; the same command continues from here")
+
+
+def _later_volume_lines(done: Restored, style: Style) -> list[str]:
+    lines = [
+        f"reserved   {one.claim} is younger than the bundle: a claim with this name gets its data ({one.volume})"
+        for one in done.volumes.later
+    ]
+    for one in done.volumes.passed_over:
+        lines.append(
+            f"{style.note('note:')} another volume of {one.claim} has a newer backup, of {one.time:%F %R} UTC. If that "
+            f"is the right one: mlops-infra backup restore-volume {one.claim} --snapshot {one.id}"
+        )
+    return lines
 
 
 def _schedule_lines(done: Restored, style: Style) -> list[str]:
@@ -184,10 +207,20 @@ def _schedule_lines(done: Restored, style: Style) -> list[str]:
 
 
 def _key_lines(done: Restored, style: Style) -> list[str]:
-    warning = f"{style.warn('keys:')} a key of an endpoint that was withdrawn after the backup works again."
+    if done.withdrawn_again is None:
+        warning = "the withdrawn keys of endpoints could not be removed, and may work again."
+    elif done.unread_notes:
+        warning = f"a withdrawn key may work again, because {', '.join(done.unread_notes)} could not be read."
+    else:
+        warning = "a key that was withdrawn after the backup works again if no record of that has survived."
+    warning = f"{style.warn('keys:')} {warning}"
+    lines = [
+        f"withdrawn  {endpoint}: a key of {', '.join(callers)} was withdrawn after the backup, and is withdrawn again"
+        for endpoint, callers in (done.withdrawn_again or {}).items()
+    ]
     if done.callers is None:
-        return [f"{warning} The callers could not be listed: mlops key NAME --list"]
-    lines = [f"callers    {endpoint}: {', '.join(callers)}" for endpoint, callers in done.callers.items()]
+        return [*lines, f"{warning} The callers could not be listed: mlops key NAME --list"]
+    lines += [f"callers    {endpoint}: {', '.join(callers)}" for endpoint, callers in done.callers.items()]
     if lines:
         lines.append(f"{warning} To withdraw it, with a grant for its namespace: mlops key NAME --withdraw CALLER")
     return lines
@@ -254,5 +287,7 @@ def restored_shape(done: Restored) -> dict[str, Any]:
     whole |= {"grants": None if done.grants is None else grants, "revoke": _revoke_command(done)}
     whole["paused_schedules"] = None if done.paused is None else list(done.paused)
     whole["callers"] = done.callers
+    whole["withdrawn_again"] = done.withdrawn_again
+    whole["reserved_volumes"] = [snapshot.claim for snapshot in done.volumes.later]
     whole["revoked_again"] = [grant.id for grant in _ended(done)]
     return {**shape, **whole, "smoke": smoked, "doctor": diagnosis}

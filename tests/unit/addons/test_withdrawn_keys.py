@@ -98,7 +98,8 @@ def test_a_restore_lists_the_callers_whose_keys_work(monkeypatch, listed, expect
     monkeypatch.setattr(endpoint_callers, "at_api", answering(listed))
     cluster = SimpleNamespace(workbench=SimpleNamespace(enabled=True))
     callers = endpoint_callers.read_callers(SimpleNamespace(cluster=cluster, context=None, transport=None))
-    assert expected in "\n".join(backup_restore._key_lines(SimpleNamespace(callers=callers), STYLE))
+    done = SimpleNamespace(callers=callers, withdrawn_again={}, unread_notes=())
+    assert expected in "\n".join(backup_restore._key_lines(done, STYLE))
 
 
 @pytest.mark.parametrize("container", ["helper", "gateway"])

@@ -45,6 +45,7 @@ ML = "ingress: {domain: ml.example.org}\nml: {tracking: true}\n"
 THREE = CONFIG.replace("versions:", "    - {name: w3, address: 192.0.2.23}\nversions:")
 DB, DUMP, COPY, METRICS = "shop/db", "mlops-ml/dump", "mlops-ml/postgres-2", "monitoring/prometheus"
 NO_ETCD = DataLoss(known=False)
+BUNDLED = datetime(2026, 1, 2, tzinfo=UTC)
 
 
 def path_of(claim):
@@ -60,6 +61,7 @@ class Site(World):
         self.lock_of_count, self.homes = threading.Lock(), {}
         self.disks, self.snapshots, self.created_empty, self.pruned = {}, [], [], 0
         self.left_out = []
+        self.reserved = []
         self.is_vault_down, self.has_last_copy, self.is_discard_broken = False, False, False
         super().__init__(directory, monkeypatch, text)
         self.objects |= {"persistentvolumeclaims": [], "persistentvolumes": []}
@@ -123,6 +125,8 @@ class Site(World):
             return Reply(0, "\n".join(there if words[0] == "ls" else empty).encode(), "")
         elif b"Leads a claim" in stdin and b"selected-node=" in stdin:
             self.bind(DB, stdin.decode().split("selected-node=")[-1].split()[0])
+        elif b"that the bundle does not know" in stdin:
+            self.reserved.append(json.loads(next(word for word in shlex.split(stdin.decode().split("printf %s")[-1]))))
         elif b"Deletes claims" in stdin:
             self.delete(METRICS)
         return Reply(0, b"", "")
@@ -288,8 +292,9 @@ def lost_disks(make_site, monkeypatch):
 def restore(site, loss=NO_ETCD, person=None, **options):
     with open_platform(Request(site.config)) as platform:
         sessions = {name: site.connect(target) for name, target in targets_of(platform.context).items()}
+        manifest = SimpleNamespace(files={}, created_at=BUNDLED)
         plan = SimpleNamespace(
-            bundle="bundle", keys=(), manifest=SimpleNamespace(files={}), token="t", sessions=sessions, loss=loss,
+            bundle="bundle", keys=(), manifest=manifest, token="t", sessions=sessions, loss=loss,
             needs_preparing=False, has_volumes=True, may_be_to_bare_hosts=False, values=platform.context.running,
         )  # fmt: skip
         restoring = run_restore.RestoreCluster("last", StepTimer(lambda _: None), **options)
@@ -325,6 +330,55 @@ def test_a_restore_names_what_the_dump_lacks_before_it_changes_etcd(lost_disks):
     person.note = site.log.append
     assert restore(site, person=person).exit_code is ExitCode.DONE and site.has_data(DUMP)
     assert "· this backup is incomplete: it lacks 'mlflow/a' and 2 more" in site.log[: site.log.index("etcd")]
+
+
+def other_volume(site, claim, volume, time):
+    """Adds a snapshot of a volume that the bundle does not know, and returns its directory."""
+    site.save(claim, "w2")
+    path = path_of(claim).replace("/pvc-", f"/pvc-{volume}-")
+    site.snapshots[-1] |= {"paths": [path], "time": time.isoformat()}
+    return path
+
+
+@FAULTS
+def test_the_ml_data_comes_back_with_a_bundle_from_before_its_first_backup(lost_disks, fault):
+    def make():
+        site = lost_disks(CONFIG + VAULT + ML)
+        other_volume(site, DUMP, "later", BUNDLED + timedelta(days=1))
+        return site
+
+    for site, code in in_turn(make, restore, fault):
+        if code is not ExitCode.DONE:
+            restore(site)
+        spec = site.reserved[-1]["spec"]
+        assert spec["claimRef"] == {"namespace": "mlops-ml", "name": "dump"}, site.failed
+        assert site.disks["w2", spec["local"]["path"]] == "data", site.failed
+
+
+def test_neither_a_deleted_claim_nor_the_data_of_a_later_platform_comes_back(lost_disks):
+    site = lost_disks(CONFIG + VAULT + ML)
+    deleted = other_volume(site, "shop/old", "deleted", BUNDLED - timedelta(days=1))
+    own = other_volume(site, DUMP, "later", BUNDLED + timedelta(days=1))
+    mistaken = other_volume(site, DUMP, "mistaken", BUNDLED + timedelta(days=2))
+    done = restore(site)
+    assert [volume["spec"]["local"]["path"] for volume in site.reserved] == [own]
+    assert {("w2", deleted), ("w2", mistaken)}.isdisjoint(site.disks)
+    assert [snapshot.path for snapshot in done.volumes.passed_over] == [mistaken]
+
+
+@pytest.mark.parametrize("doubt", ["another volume", "cannot be read"])
+def test_a_volume_needs_the_id_of_its_snapshot_where_the_newest_is_a_guess(make_site, doubt):
+    site = make_site(CONFIG + VAULT, {DB: "w1"})
+    own = site.save(DB, "w1")
+    if doubt == "another volume":
+        other_volume(site, DB, "mistaken", datetime.now(UTC) + timedelta(minutes=1))
+    else:
+        tool = site.tool
+        site.tool = lambda *words: [*tool(*words), "failed - cloud it does not respond"]
+    with open_platform(Request(site.config)) as platform:
+        with pytest.raises(InfraError, match=doubt):
+            RestoreVolume(DB).plan(platform)
+        assert RestoreVolume(DB, snapshot=own).plan(platform).snapshot.id == own
 
 
 def test_a_restore_needs_no_destination_while_no_volume_is_missing(lost_disks):

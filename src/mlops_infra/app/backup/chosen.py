@@ -20,7 +20,7 @@ def identities_of(context: SiteContext, keys: Sequence[Path]) -> list[Any]:
 
 
 def bundle_named(context: SiteContext, name: str) -> Path:
-    """The bundle with this path or name; the newest for `last`. Raises UsageError when there is none."""
+    """The workstation's bundle with this path or name; its newest for `last`. Raises UsageError when there is none."""
     if Path(name).is_file():
         return Path(name)
     directory = directory_of(context.cluster, context.site)
@@ -30,9 +30,14 @@ def bundle_named(context: SiteContext, name: str) -> Path:
     if "/" not in name and (directory / name).is_file():
         return directory / name
     there = ", ".join(b.path.name for b in bundles(directory)[:3])
+    remedy = f"There are {there}." if there else "mlops-infra backup etcd"
+    if not there and context.cluster.backup.copies:
+        remedy = (
+            f"To get the newest one of a destination: mlops-infra backup fetch {context.cluster.backup.copies[0].name}"
+        )
     raise UsageError(
         f"there is no backup {name!r}" if name != "last" else f"there is no backup in {directory} yet",
-        remedy=f"There are {there}." if there else "mlops-infra backup etcd",
+        remedy=remedy,
         exit_code=ExitCode.FAILED if name == "last" else None,
     )
 

@@ -9,15 +9,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from shlex import quote
-from typing import Protocol
+from typing import Any, Protocol
 
-from mlops_infra.app.backup.bundle import verify
+from mlops_infra.app.backup.bundle import BundleError, verify
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.s3 import S3CopyStore
 from mlops_infra.app.backup.store import Stored, directory_of, newest_first, staged, stored_of
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.secrets import resolve
+from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.backup import CopyDestination, SshDestination
@@ -33,13 +34,14 @@ from mlops_infra.operations.copy_commands import (
     REVOKED,
     folder_guard,
 )
+from mlops_infra.phases.backup import DIRECTORY
 from mlops_infra.transport import Session, Target, Transport
 from mlops_infra.transport.errors import LinkLost, TimedOut, explain
 from mlops_infra.transport.known_hosts import HostKey
 
 __all__ = [
-    "CopiedBundle", "CopyResult", "CopyStore", "copy_bundle", "copy_revocations", "copy_store_named", "copy_to_all",
-    "fetch_bundle", "fingerprint", "list_copies", "open_copy_store",
+    "CopiedBundle", "CopyResult", "CopyStore", "MasterStore", "bundles_at", "copy_bundle", "copy_revocations",
+    "copy_store_named", "copy_to_all", "download", "fetch_bundle", "fingerprint", "list_copies", "open_copy_store",
 ]  # fmt: skip
 
 _DEADLINE = 300.0
@@ -185,7 +187,7 @@ class FolderCopyStore(_DirectoryCopyStore):
         guard = folder_guard(self._directory, self._context.cluster.storage.path)
         if command not in (PUT, COMMIT, REMOVE):
             # A folder that was copied to the only disk of a new server can be read. A missing mount is not "empty".
-            guard = f"[ -d {quote(self._directory)} ] || {guard}"
+            guard = f'[ -n "$(ls -A {quote(self._directory)} 2>/dev/null)" ] || {guard}'
         reply = self._session.exchange(f"{guard} || exit 1; {command}", stdin, deadline=_DEADLINE)
         if reply.rc != 0:
             master = self._session.name
@@ -195,6 +197,25 @@ class FolderCopyStore(_DirectoryCopyStore):
                 details=reply.stderr[-600:],
                 cause="Its disk or NAS is not mounted or is full, or root may not write there.",
                 remedy=f"mlops-infra hosts exec --limit {master} -- df -h {self._directory}",
+            )
+        return reply.stdout
+
+
+class MasterStore(_DirectoryCopyStore):
+    """The directory in which a master keeps the bundles of its timer."""
+
+    def __init__(self, master: str, context: SiteContext, transport: Transport) -> None:
+        super().__init__(master, DIRECTORY)
+        self._target = targets_of(context)[master]
+        self._transport = transport
+
+    def _run(self, command: str, stdin: bytes) -> bytes:
+        if self._session is None:
+            self._session = self._transport.connect(self._target)
+        reply = self._session.exchange(command, stdin, deadline=_DEADLINE)
+        if reply.rc != 0:
+            raise explain(reply, self.name) or InfraError(
+                f"{DIRECTORY} cannot be read", host=self.name, details=reply.stderr[-600:]
             )
         return reply.stdout
 
@@ -275,7 +296,7 @@ def list_copies(context: SiteContext, transport: Transport) -> Mapping[str, tupl
     found: dict[str, tuple[Stored, ...] | InfraError] = {}
     for place in context.cluster.backup.copies:
         try:
-            found[place.name] = _bundles_at(open_copy_store(place, context, transport))
+            found[place.name] = bundles_at(open_copy_store(place, context, transport))
         except InfraError as error:
             found[place.name] = error
     return found
@@ -287,19 +308,28 @@ def fetch_bundle(context: SiteContext, transport: Transport, place: str, name: s
     Raises UsageError where there is none, or where its name exists here; BundleError where it is damaged.
     """
     store = copy_store_named(place, context, transport)
-    found = _bundles_at(store)
+    found = bundles_at(store)
     mine = [s for s in found if s.path.name == name or (name == "last" and s.cluster == context.cluster.name)]
     if not mine:
         raise UsageError(f"there is no bundle {name!r} at {place}", remedy="mlops-infra backup copies")
     target = directory_of(context.cluster, context.site) / mine[0].path.name
     if target.exists():
         raise UsageError(f"{target} already exists", remedy=f"mlops-infra backup verify {target.name}")
-    with staged(target.parent) as part:
-        store.get(target.name, part)
-        verify(part, identities_of(context, keys))
-        part.rename(target)
-    return target
+    return download(store, target.name, target.parent, identities_of(context, keys))
 
 
-def _bundles_at(store: CopyStore) -> tuple[Stored, ...]:
+def download(store: CopyStore, name: str, directory: Path, identities: Sequence[Any]) -> Path:
+    """Copies a bundle into this directory, where it gets its name once it is verified. Raises InfraError."""
+    with staged(directory) as part:
+        store.get(name, part)
+        try:
+            verify(part, identities)
+        except BundleError as error:
+            error.brief = error.brief.replace(str(part), name)
+            raise
+        return part.rename(directory / name)
+
+
+def bundles_at(store: CopyStore) -> tuple[Stored, ...]:
+    """Returns the bundles of all clusters in a store, the newest first."""
     return newest_first(s for name, size in store.names() if (s := stored_of(Path(name), size)))

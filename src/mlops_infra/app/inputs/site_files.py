@@ -99,7 +99,8 @@ def check_named(context: SiteContext) -> None:
             f"{context.site.config} names {len(missing)} files or variables that are missing here",
             details="\n".join(f"{what}  ({', '.join(places)})" for what, places in missing.items()),
             cause="Bundles contain no environment variables, no files from other directories and no login keys.",
-            remedy="Set the variables and create the files, or correct cluster.yaml; then run the same command again.",
+            remedy="Set the variables and create the files, or correct cluster.yaml; then run the same command again. "
+            "To get the files that a bundle has, move cluster.yaml away: mlops-infra backup unpack BUNDLE --key FILE",
         )
 
 

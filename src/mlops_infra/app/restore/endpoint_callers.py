@@ -1,4 +1,4 @@
-"""Lists who has a key of each endpoint after a restore, which brings back the keys that were withdrawn since."""
+"""Lists who has a key of each endpoint after a restore."""
 
 from __future__ import annotations
 

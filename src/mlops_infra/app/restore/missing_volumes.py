@@ -1,4 +1,4 @@
-"""For `backup restore`: brings back the volumes of a bundle whose directories are missing on their nodes."""
+"""For `backup restore`: brings back the volumes whose directories are missing on their nodes."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ from dataclasses import dataclass, field, replace
 from mlops_infra.app.backup.bundle import KEYS, extract
 from mlops_infra.app.outage.situation import look
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.restore.later_volumes import later_snapshots, reserve_volume
 from mlops_infra.app.restore.restore import RestorePlan, volumes_on_nodes
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.app.volumes.restore import VolumeRestore, next_step, put_volume
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 
-__all__ = ["Refilled", "restore_emptied", "restore_missing"]
+__all__ = ["Refilled", "reserve_later", "restore_emptied", "restore_missing"]
 
 _VOLUMES = "/registry/persistentvolumes/"
 
@@ -26,7 +27,11 @@ class Refilled:
     snapshots: tuple[Snapshot, ...] = ()
     errors: tuple[InfraError, ...] = ()
     newest: Mapping[str, Snapshot] = field(default_factory=dict)
-    """Of the volumes of the bundle, by claim."""
+    """The snapshot that each claim is to have."""
+    later: tuple[Snapshot, ...] = ()
+    """The snapshots of the volumes that the bundle does not know, and whose data is on their nodes."""
+    passed_over: tuple[Snapshot, ...] = ()
+    """Snapshots that are newer than the chosen one of their claim, but of another volume."""
 
 
 def restore_missing(
@@ -42,17 +47,39 @@ def restore_missing(
     if unread and not allow_loss and (volumes is None or volumes - volumes_on_nodes(platform.context, plan)):
         raise _stop("The backups of volumes cannot be listed", unread)
     nodes, done, errors = {host.name for host in platform.cluster.nodes}, [], []
+    later = [_on_known_node(platform.cluster, one) for one in later_snapshots(found, newest, plan.manifest.created_at)]
+    newest |= {one.claim: one for one in later}
     for one in (one for one in newest.values() if one.node in nodes):
         note(f"· volume of {one.claim} on {one.node}")
         try:
             done += [one] if Restic(platform).restore(one, one.node, one.path, "missing") is not None else []
         except InfraError as error:
             errors.append(error)
+            later = [other for other in later if other != one]
         if one in done and not one.is_complete:
             note(f"· this backup is incomplete: {_left_out_text(platform, one)}")
     if errors and not allow_loss:
         raise _stop("Volumes cannot be fetched from their backups", errors)
-    return Refilled(tuple(done), (*unread, *errors), newest)
+    last = {one.claim: one for one in reversed(found) if one.claim in newest}
+    passed_over = tuple(one for one in last.values() if one.volume != newest[one.claim].volume)
+    return Refilled(tuple(done), (*unread, *errors), newest, tuple(later), passed_over)
+
+
+def reserve_later(platform: Platform, before: Refilled, empty: Sequence[str]) -> Refilled:
+    """Leads the claims that the bundle does not know to their data. It runs before `up` creates those of add-ons.
+
+    The claims in `empty` have a volume in the bundle, which `restore_emptied` fills.
+    """
+    emptied_claims = {text.partition(" on ")[0] for text in empty}
+    later = tuple(snapshot for snapshot in before.later if snapshot.claim not in emptied_claims)
+    for snapshot in later:
+        try:
+            reserve_volume(platform, snapshot)
+        except InfraError as error:
+            # The `up` that follows would give the claim an empty volume.
+            error.remedy = "etcd is restored. Run the same command again, with --roll-back."
+            raise
+    return replace(before, later=later)
 
 
 def restore_emptied(platform: Platform, before: Refilled, empty: Sequence[str]) -> tuple[Refilled, tuple[str, ...]]:
@@ -78,7 +105,14 @@ def restore_emptied(platform: Platform, before: Refilled, empty: Sequence[str]) 
             left.append(text)
     for failure in errors:
         failure.remedy = _remedy(platform.cluster, [text.partition(" on ")[0] for text in left])
-    return Refilled(tuple(done.values()), tuple(errors)), tuple(left)
+    return replace(before, snapshots=tuple(done.values()), errors=tuple(errors)), tuple(left)
+
+
+def _on_known_node(cluster: Cluster, snapshot: Snapshot) -> Snapshot:
+    """Returns the snapshot for its own node, or for the first one with pods if its own has left cluster.yaml."""
+    if any(host.name == snapshot.node for host in cluster.nodes):
+        return snapshot
+    return replace(snapshot, node=(cluster.pod_nodes or cluster.nodes)[0].name)
 
 
 def _left_out_text(platform: Platform, snapshot: Snapshot) -> str:

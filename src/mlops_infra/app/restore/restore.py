@@ -16,7 +16,7 @@ from pathlib import Path, PurePosixPath
 from shlex import join, quote
 from typing import Any
 
-from mlops_infra.app.backup.bundle import KEYS, SNAPSHOT, Manifest, extract, identity_of, verify
+from mlops_infra.app.backup.bundle import KEYS, SNAPSHOT, Identity, Manifest, extract, verify
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.upload import upload
 from mlops_infra.app.inputs.phase_inputs import phase_context
@@ -39,6 +39,8 @@ from mlops_infra.app.restore.restore_preflight import (
     wait_for_leader,
 )
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.difference import difference
+from mlops_infra.app.site.generated import VOLUMES_PASSWORD
 from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.record import FORMAT_FILE, format_in
 from mlops_infra.app.site.ssh_targets import targets_of
@@ -52,9 +54,11 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.migrations.new_defaults import arriving_defaults
 from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
 from mlops_infra.model.omitted import Values, is_omitted
+from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.operations.restore import STATE, Master, Restore, emptied_command
 from mlops_infra.phases.kubeadm.config import init_yaml
 from mlops_infra.phases.programs import restore_phases
+from mlops_infra.phases.record import CONFIG_COPY
 from mlops_infra.phases.user_pods import POLICY
 from mlops_infra.transport import Session, Transport
 
@@ -112,6 +116,10 @@ class RestorePlan:
     """The defaults that the bundle's platform lacked, and that the `up` at the end brings."""
     has_moved: bool = False
     """Whether the only master is rebuilt because it has a new address. It is not bare."""
+    fetched_from: str = ""
+    """The master or the destination that had the bundle; empty if the workstation had it."""
+    file_changes: tuple[str, ...] = ()
+    """How cluster.yaml differs from the one that was applied when the bundle was made."""
 
     @property
     def may_be_to_bare_hosts(self) -> bool:
@@ -141,7 +149,8 @@ def plan_restore(
     masters = [h.name for h in context.cluster.hosts.masters]
     check_named(context)
     steps.start("verify")
-    manifest = verify(path, keys, identity_of(context.cluster, context.site))
+    # The CA is compared with that of the hosts. The kubeconfig here may be that of a platform that no longer exists.
+    manifest = verify(path, keys, Identity(context.cluster.name, None))
     of_master = {f"hosts/{manifest.host}{name}": name for name in ENCRYPTION_PATHS}
     format_file = f"hosts/{manifest.host}{FORMAT_FILE.path}"
     read = extract(path, keys, lambda name: name in (KEYS, format_file, *of_master, *value_files(manifest)))
@@ -188,8 +197,16 @@ def plan_restore(
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
         _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
         _has_saved_volumes(context), _endpoints_in(listed or b""), values, _new_defaults(context, listed or b""),
-        has_moved,
+        has_moved, file_changes=_file_changes(context, read.get(f"hosts/{manifest.host}{CONFIG_COPY}")),
     )  # fmt: skip
+
+
+def _file_changes(context: SiteContext, applied: bytes | None) -> tuple[str, ...]:
+    """Bare masters have no record that would show a stale cluster.yaml, so the plan shows the difference."""
+    own = without_timeouts(context.site.config.read_text("utf-8"))
+    if applied is None or applied == own.encode():
+        return ()
+    return tuple(difference(applied.decode("utf-8", "replace"), own))
 
 
 def _restored_values(context: SiteContext, bundled: Values) -> Values:
@@ -210,7 +227,9 @@ def _new_defaults(context: SiteContext, keys: bytes) -> tuple[str, ...]:
 def _has_saved_volumes(context: SiteContext) -> bool:
     """Whether volumes have backups. They have none if only the default of a later release switches them on."""
     was_on = context.running.get(_SAVES_VOLUMES) or not is_omitted(context.document, _SAVES_VOLUMES)
-    return context.cluster.backup.saves_volumes and bool(was_on)
+    # The `up` that has switched them on after the bundle has left their password here.
+    has_begun = (context.site.secrets / VOLUMES_PASSWORD).is_file()
+    return context.cluster.backup.saves_volumes and bool(was_on or has_begun)
 
 
 def _endpoints_in(keys: bytes) -> tuple[str, ...]:

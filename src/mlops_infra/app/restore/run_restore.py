@@ -13,15 +13,16 @@ from mlops_infra.app.access.revocations import read_revocations
 from mlops_infra.app.access.revoke import Revocation, end_grants
 from mlops_infra.app.access.runs import read_runs, stop_commands
 from mlops_infra.app.addon_data import recover
-from mlops_infra.app.backup.chosen import bundle_named, identities_of
+from mlops_infra.app.backup.chosen import identities_of
 from mlops_infra.app.backup.create import StepTimer
+from mlops_infra.app.backup.newest import bundle_to_restore
 from mlops_infra.app.capabilities.data import ManagesCopies
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine, with_backup_choices_as_advice
 from mlops_infra.app.foreign_losses import Cause, Loss, losses_by
 from mlops_infra.app.platform import Platform, open_platform
 from mlops_infra.app.restore.endpoint_callers import read_callers
-from mlops_infra.app.restore.missing_volumes import Refilled, restore_emptied, restore_missing
+from mlops_infra.app.restore.missing_volumes import Refilled, reserve_later, restore_emptied, restore_missing
 from mlops_infra.app.restore.recover_site import is_config_of, recover_generated, recover_site
 from mlops_infra.app.restore.restore import (
     RestorePlan,
@@ -32,6 +33,8 @@ from mlops_infra.app.restore.restore import (
 )
 from mlops_infra.app.restore.restore_preflight import PATIENCE
 from mlops_infra.app.restore.schedules import pause_schedules
+from mlops_infra.app.restore.volumes_password import recover_volumes_password
+from mlops_infra.app.restore.withdrawn_keys import note_withdrawn_keys, withdraw_again
 from mlops_infra.app.site.backup_keys import identities
 from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.site.running_values import note_values
@@ -45,6 +48,7 @@ from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe
+from mlops_infra.pod.contract.keys import is_key_id
 
 __all__ = ["Proof", "RestoreCluster", "Restored", "Uploaded", "recover_missing_site", "retried"]
 
@@ -100,6 +104,10 @@ class Restored:
     has_workbench: bool = False
     callers: dict[str, tuple[str, ...]] | None = field(default_factory=dict)
     """Who has a key of each endpoint; None if that cannot be read."""
+    withdrawn_again: dict[str, tuple[str, ...]] | None = field(default_factory=dict)
+    """The callers of each endpoint whose withdrawn keys the bundle had; None if these keys may still work."""
+    unread_notes: tuple[str, ...] = ()
+    """The destinations whose notes of revoked grants and withdrawn keys could not be read."""
 
     def was_revoked(self, grant: Grant) -> bool | None:
         """Whether it was revoked or deleted after the backup; None where no note and no etcd member tells."""
@@ -112,6 +120,7 @@ class Restored:
     def exit_code(self) -> ExitCode:
         code = self.proof.exit_code if self.proof else self.run.exit_code
         may_be_open = self.grants is None or any(grant.id in self.revocations for grant in self.grants)
+        may_be_open = may_be_open or self.withdrawn_again is None
         is_partly = (self.volumes.errors and self.empty_volumes) or may_be_open or self.paused is None
         return ExitCode.PARTLY if is_partly and code in (ExitCode.DONE, ExitCode.CHANGES) else code
 
@@ -131,8 +140,10 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         """Raises InfraError where a restore is refused, or is not what the cluster needs."""
         platform.refuse_later_format()
         context = platform.context
-        path, keys = bundle_named(context, self.bundle), identities_of(context, self.keys)
-        return plan_restore(context, platform.transport, path, keys, self.steps, roll_back=self.roll_back)
+        keys = identities_of(context, self.keys)
+        found = bundle_to_restore(context, platform.transport, self.bundle, keys)
+        planned = plan_restore(context, platform.transport, found.path, keys, self.steps, roll_back=self.roll_back)
+        return replace(planned, fetched_from=found.place)
 
     def accepts_stale_file(self, platform: Platform, planned: RestorePlan) -> bool:
         """The file of the bundle goes back with the data."""
@@ -153,6 +164,10 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         # If the restore is interrupted, rebuilt masters have no record yet.
         note_values(context.site, planned.values)
         recover_generated(planned.bundle, planned.keys, planned.manifest, context.site)
+        if planned.may_be_to_bare_hosts:
+            recover_volumes_password(planned, context.site, person.note)
+        if context.cluster.workbench.enabled:
+            note_withdrawn_keys(platform)
         if self.accepts_stale_file(platform, planned):
             platform = platform.with_context(context, overwrite=True)
         if planned.needs_preparing:
@@ -171,9 +186,12 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         # No run of theirs can start before MLflow is back.
         paused = pause_schedules(platform) if planned.may_be_to_bare_hosts else ()
         # The result names the grants about which a silent destination might know.
-        revocations, _ = read_revocations(platform)
+        noted, unread_notes = read_revocations(platform)
+        withdrawn = withdraw_again(platform, noted)
+        revocations = frozenset(id_ for id_ in noted if not is_key_id(id_))
         revoked = _revoke_again(platform, revocations)
-        volumes, empty = restore_emptied(platform, volumes, emptied(context, platform.transport, planned))
+        empty = emptied(context, platform.transport, planned)
+        volumes, empty = restore_emptied(platform, reserve_later(platform, volumes, empty), empty)
         empty, errors = recover(platform, empty)
         volumes = replace(volumes, errors=(*volumes.errors, *errors))
         for error in volumes.errors:
@@ -189,6 +207,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         return Restored(
             planned, run, self.steps.seconds, seconds, empty, proof, volumes, grants, revocations,
             (*revoked.values(),), paused, platform.cluster.workbench.enabled, read_callers(platform),
+            withdrawn, unread_notes,
         )  # fmt: skip
 
 
@@ -199,7 +218,8 @@ def recover_missing_site(config: Path, bundle: str, keys: Sequence[Path], person
     if not Path(bundle).is_file() or not keys:
         raise UsageError(
             f"there is no {config} here, and no bundle and key are named to take it from",
-            remedy="mlops-infra backup restore BUNDLE --key FILE   in an empty directory, or go where cluster.yaml is.",
+            remedy="Go where cluster.yaml is. Or copy the newest bundle here from a destination, and run: "
+            "mlops-infra backup unpack BUNDLE --key FILE",
         )
     done = recover_site(Path(bundle), list(keys), identities(list(keys)), Site(config.absolute(), lab))
     person.note(f"no {config} here: {len(done.files)} files of {done.cluster} taken out of the bundle")

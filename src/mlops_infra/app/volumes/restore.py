@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any
@@ -13,7 +13,7 @@ from mlops_infra.app.masters import at_api
 from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.storage import CLAIMS, VOLUMES, Claim
-from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
+from mlops_infra.app.volumes.restic import Restic, Snapshot, Snapshots, raise_failure
 from mlops_infra.core.left_out import LeftOut
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.pod import Pod
@@ -22,7 +22,7 @@ from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.addon.capabilities import data_of
 from mlops_infra.render import render
 
-__all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "new_home", "next_step", "put_volume"]
+__all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "local_volume", "new_home", "next_step", "put_volume"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +82,8 @@ class RestoreVolume(PlatformChange[VolumeRestore, VolumeRestored]):
             some = ", ".join(f"{one.id} ({one.time:%Y-%m-%d %H:%M})" for one in own[:5])
             brief = f"There is no snapshot {f'{self.snapshot} ' if self.snapshot else ''}of {self.name}"
             raise UsageError(brief, remedy=f"The newest are {some}." if own else "mlops-infra backup list")
+        if not self.snapshot:
+            _refuse_guess(chosen, listed, _volume(now, claim, node)["metadata"]["name"])
         unread = tuple(line.place for line in listed.failures)
         return VolumeRestore(claim, chosen, node, now, unread, restic.left_out(chosen, node))
 
@@ -96,6 +98,26 @@ class RestoreVolume(PlatformChange[VolumeRestore, VolumeRestored]):
         with platform.locked([host.name for host in planned.now.responding(platform.cluster.hosts.masters)]):
             person.note(f"· restoring {self.name} on {planned.node}")
             return VolumeRestored(planned, put_volume(platform, Restic(platform), planned))
+
+
+def _refuse_guess(newest: Snapshot, listed: Snapshots, volume: str) -> None:
+    """Raises UsageError unless this snapshot is certainly the newest one of its claim, which has this volume."""
+    remedy = f"Name the snapshot to restore: mlops-infra backup restore-volume {newest.claim} --snapshot ID"
+    if listed.failures:
+        raise UsageError(
+            f"The newest snapshot of {newest.claim} is unknown, because a destination cannot be read",
+            details="\n".join(f"{line.place}: {line.text}" for line in listed.failures),
+            cause=f"The newest one elsewhere is {newest.id} of {newest.time:%F %R} UTC.",
+            remedy=remedy,
+        )
+    own = next((snapshot for snapshot in listed.found if snapshot.volume == volume), newest)
+    if own.volume != newest.volume:
+        raise UsageError(
+            f"The newest snapshot of {newest.claim} is of another volume, perhaps of another platform",
+            details=f"this volume   {own.id} of {own.time:%F %R} UTC\n"
+            f"other volume  {newest.id} of {newest.time:%F %R} UTC",
+            remedy=remedy,
+        )
 
 
 def new_home(now: Situation, namespace: str, wanted: str = "", but: str = "") -> str:
@@ -161,24 +183,32 @@ def _volume(now: Situation, claim: Claim, node: str) -> dict[str, Any]:
     )
     name = raw["spec"].get("volumeName") or f"pvc-{raw['metadata']['uid']}"
     old: Mapping[str, Any] = next((v for v in now.seen.api.value(VOLUMES) or () if v["metadata"]["name"] == name), {})
-    new = {
-        "accessModes": raw["spec"]["accessModes"],
-        "capacity": {"storage": claim.size},
-        "local": {"path": f"{now.cluster.storage.path}/{name}_{claim.namespace}_{claim.name}"},
-        "persistentVolumeReclaimPolicy": "Delete",
-        "storageClassName": LOCAL_PATH,
-    }
-    term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}
+    path = f"{now.cluster.storage.path}/{name}_{claim.namespace}_{claim.name}"
+    volume = local_volume(name, path, node, claim.size, raw["spec"]["accessModes"])
+    volume["metadata"]["labels"] = (old.get("metadata") or {}).get("labels") or {}
     place = {
         "claimRef": {"namespace": claim.namespace, "name": claim.name, "uid": raw["metadata"]["uid"]},
-        "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+        "nodeAffinity": volume["spec"]["nodeAffinity"],
     }
+    volume["spec"] = {**old.get("spec", volume["spec"]), **place}
+    return volume
+
+
+def local_volume(name: str, path: str, node: str, size: str, access_modes: Sequence[str]) -> dict[str, Any]:
+    """Returns a PersistentVolume as local-path would make it, without its claim."""
+    term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}
     # With these the provisioner deletes the data when the claim is deleted.
     notes = {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path", "local.path.provisioner/selected-node": node}
-    metadata = {"name": name, "annotations": notes, "labels": (old.get("metadata") or {}).get("labels") or {}}
     return {
         "apiVersion": "v1",
         "kind": "PersistentVolume",
-        "metadata": metadata,
-        "spec": {**old.get("spec", new), **place},
+        "metadata": {"name": name, "annotations": notes},
+        "spec": {
+            "accessModes": list(access_modes),
+            "capacity": {"storage": size},
+            "local": {"path": path},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+            "persistentVolumeReclaimPolicy": "Delete",
+            "storageClassName": LOCAL_PATH,
+        },
     }

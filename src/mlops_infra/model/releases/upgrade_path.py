@@ -39,7 +39,7 @@ def upgrade_path(current: str, wanted: str = "") -> tuple[str, ...]:
         raise UsageError(
             f"Kubernetes {target} is older than the cluster's {current}",
             cause="Kubernetes supports no downgrade.",
-            remedy="mlops-infra backup restore   brings back the state before an upgrade",
+            remedy="To go back, name a bundle from before the upgrade: mlops-infra backup restore BUNDLE --roll-back",
         )
     between = [known[n].last for n in names if _number(minor_of(current)) < _number(n) < _number(name)]
     if name != minor_of(current) and is_older(current, releases().upgrade_from.get(minor_of(current), current)):
