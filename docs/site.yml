@@ -76,6 +76,7 @@ nav:
           - how-to/upgrade-the-tool.md
           - how-to/backup.md
           - how-to/volume-backups.md
+          - how-to/dead-server.md
           - how-to/certificates.md
           - how-to/uninstall.md
       - Secure:
