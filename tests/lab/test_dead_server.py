@@ -81,7 +81,8 @@ def site(tmp_path_factory, can_have_a_lab):
         shutil.copyfile(EXAMPLES / "train-and-serve/cluster.yaml", lab.config)
     vault = Vault.created(folder / "vault", lab.config)
     first_file = lab.config.read_text()
-    configure(lab.config, backup={"nowhere": None, "copies": [vault.destination]})
+    configure(lab.config, backup={"copies": [vault.destination]})
+    configure(lab.config, backup={"nowhere": None})
     second_file = lab.config.read_text()
     try:
         lab(*LAB_UP, timeout=5000)
@@ -173,7 +174,7 @@ def test_the_last_night_comes_back_without_server_and_workstation(site, work, tm
     assert_has_ml_data(work.bob, work)
     wait_for(lambda: site.ada.call("shop", key=work.keys["app"]) == (200, "the shop"), 300, 3)
     assert site.ada.call("shop", key=work.keys["leaver"])[0] == 401
-    assert "length 16" in site.ada("schedule", "nightly", "--now").stdout
+    assert "length 16" in site.ada.shell("mlops schedule nightly --now 2>&1")
     suspended = "-n apps get cronjob scheduled-nightly -o jsonpath={.spec.suspend}"
     assert site.lab.kubectl(suspended) == "true"
     site.ada(*words_of(RESUME))

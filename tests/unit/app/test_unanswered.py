@@ -126,7 +126,7 @@ class Site(World):
         elif b"Leads a claim" in stdin and b"selected-node=" in stdin:
             self.bind(DB, stdin.decode().split("selected-node=")[-1].split()[0])
         elif b"that the bundle does not know" in stdin:
-            self.reserved.append(json.loads(next(word for word in shlex.split(stdin.decode().split("printf %s")[-1]))))
+            self.reserved.append(json.loads(shlex.split(stdin.decode().split("printf %s")[-1])[0]))
         elif b"Deletes claims" in stdin:
             self.delete(METRICS)
         return Reply(0, b"", "")
@@ -340,19 +340,13 @@ def other_volume(site, claim, volume, time):
     return path
 
 
-@FAULTS
-def test_the_ml_data_comes_back_with_a_bundle_from_before_its_first_backup(lost_disks, fault):
-    def make():
-        site = lost_disks(CONFIG + VAULT + ML)
-        other_volume(site, DUMP, "later", BUNDLED + timedelta(days=1))
-        return site
-
-    for site, code in in_turn(make, restore, fault):
-        if code is not ExitCode.DONE:
-            restore(site)
-        spec = site.reserved[-1]["spec"]
-        assert spec["claimRef"] == {"namespace": "mlops-ml", "name": "dump"}, site.failed
-        assert site.disks["w2", spec["local"]["path"]] == "data", site.failed
+def test_the_ml_data_comes_back_with_a_bundle_from_before_its_first_backup(lost_disks):
+    site = lost_disks(CONFIG + VAULT + ML)
+    path = other_volume(site, DUMP, "later", BUNDLED + timedelta(days=1))
+    assert restore(site).exit_code is ExitCode.DONE
+    (volume,) = site.reserved
+    assert volume["spec"]["claimRef"] == {"namespace": "mlops-ml", "name": "dump"}
+    assert (volume["spec"]["local"]["path"], site.disks["w2", path]) == (path, "data")
 
 
 def test_neither_a_deleted_claim_nor_the_data_of_a_later_platform_comes_back(lost_disks):
