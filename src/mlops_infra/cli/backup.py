@@ -14,7 +14,7 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.backup_copies import copies, copy, fetch, prune
 from mlops_infra.cli.backup_drill import drill
 from mlops_infra.cli.backup_resources import put_back, resources
-from mlops_infra.cli.backup_restore import restore
+from mlops_infra.cli.backup_restore import restore, unpack
 from mlops_infra.cli.backup_schedule import schedule
 from mlops_infra.cli.backup_volumes import restore_volume, volumes
 from mlops_infra.cli.options import KEYS, AllHosts, options_of
@@ -114,7 +114,8 @@ def verify(
 ) -> None:
     """Read a whole bundle and compare every checksum.
 
-    Also checks that the bundle is from this cluster. Exit 1: it is invalid; the reason is printed.
+    Also checks that the bundle is from this cluster. `last` is the newest one on this workstation; `backup drill` also
+    finds the nightly ones. Exit 1: it is invalid; the reason is printed.
     """
     from mlops_infra.app.backup.bundle import identity_of
     from mlops_infra.app.backup.bundle import verify as verify_bundle
@@ -132,6 +133,7 @@ def verify(
 
 
 app.command(cls=AllHosts)(restore)
+app.command()(unpack)
 app.command()(volumes)
 app.command("restore-volume", cls=AllHosts)(restore_volume)
 app.command()(resources)
