@@ -85,6 +85,7 @@ def test_text_reaches_the_terminal_only_through_ui_console(module: Path) -> None
         return
     # Their output is the log of their pod, or a pipe to `mlops`.
     in_pods = ("pod/common/text.py", "pod/install/mlflow_hook.py", "client/runs/exec_receiver.py")
+    in_pods += ("client/runs/leftover_sender.py",)
     if (name.startswith("addons/") and "/programs/" in name) or name in in_pods:
         return
     shows = name.startswith(("ui/", "cli/"))

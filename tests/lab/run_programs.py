@@ -36,7 +36,9 @@ HALF_A_CHECKPOINT = """
         b"x" * 2**29
 """
 """Leaves its second checkpoint unfinished, and runs out of memory on cue. Started again, it prints what it finds."""
-ON_CUE = "echo ready; until [ -e /tmp/go ]; do sleep 0.2; done; mkdir runs; head -c 3000000 /dev/urandom >runs/best.pt"
+CUE_IS_GIVEN = "(cd /tmp; [ -e go ])"
+"""A command that named /tmp/go would have that file saved."""
+ON_CUE = f"echo ready; until {CUE_IS_GIVEN}; do sleep 0.2; done; mkdir runs; head -c 3000000 /dev/urandom >runs/best.pt"
 
 
 def started(member, *words):

@@ -38,7 +38,7 @@ def lab(one_node):
 
 
 def test_all_is_kept_or_named(ada):
-    ada.write(".mlopsignore", "scratch/\n")
+    ada.write(".mlopsignore", "nosave: scratch/\n")
     large = "head -c 20000000 /dev/zero"
     script = "mkdir runs data scratch; echo 1 >runs/a; echo 2 >outputs/b; ln -s a runs/c"
     script += f"; {large} >data/set; {large} >~/stray"
@@ -49,7 +49,7 @@ def test_all_is_kept_or_named(ada):
 
 
 def test_the_home_folder_is_saved_without_its_secrets_and_is_not_served(ada):
-    ada.write(".env", "MODEL=resnet50-v2\nAPI_KEY=key-of-the-file\n")
+    ada.write(".env", "MODEL=resnet50-v2\nAPI_KEY=k3y0fTheFile2024\n")
     ada.write(
         "train.sh",
         """

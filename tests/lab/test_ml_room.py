@@ -5,6 +5,7 @@ import re
 
 import pytest
 from platform_lab import wait_for
+from run_programs import CUE_IS_GIVEN
 from workbench_site import Member
 
 pytestmark = [
@@ -79,7 +80,7 @@ def test_files_beyond_the_quota_wait_and_hold_their_node_until_room_is_freed(lab
 
 def test_a_run_makes_room_for_its_last_checkpoint_by_giving_up_the_earlier_one(ada):
     save = f"head -c {40 * MIB} /dev/urandom >outputs/weights; sha256sum outputs/weights"
-    id_ = ada.json("run", "--detach", f"{save}; until [ -e /tmp/go ]; do sleep 1; done; {save}")["id"]
+    id_ = ada.json("run", "--detach", f"{save}; until {CUE_IS_GIVEN}; do sleep 1; done; {save}")["id"]
     until_left(ada, 20, 24)
     ada.lab.kubectl(f"-n small exec job/run-{id_} -c program -- touch /tmp/go")
     waited = ada("logs", "--follow", id_, rc=1)

@@ -26,6 +26,7 @@ from mlops_infra.client.runs.prepare import check_request, submission_of_run, su
 from mlops_infra.client.runs.pull import Pulled, pull
 from mlops_infra.client.runs.remove import Removal, Removed, check_not_removed, give_up, waiting_files
 from mlops_infra.client.runs.reports import Report, as_they_are, reports_of, runs_of_sweep
+from mlops_infra.client.runs.resume_conflicts import settle_conflicts
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import after_stop, final_state
 from mlops_infra.client.runs.saved_files import Listing, list_files
@@ -118,9 +119,12 @@ class Client:
         again: str = "",
         resume: str = "",
         snapshot: str = "",
+        overwrite: bool = False,
     ) -> Run:
         """Starts a run, and returns it at once."""
-        submission = self.prepare_run(command, options, again=again, resume=resume, snapshot=snapshot)
+        submission = self.prepare_run(
+            command, options, again=again, resume=resume, snapshot=snapshot, overwrite=overwrite
+        )
         submission.choose_input(is_passed=False)
         return self.start(submission)
 
@@ -292,6 +296,32 @@ class Client:
         return pulled
 
     @explaining()
+    def pull_unsaved(
+        self,
+        run: Run | str,
+        to: str | os.PathLike[str] | None = None,
+        *,
+        overwrite: bool = False,
+        allow_incomplete: bool = False,
+    ) -> Pulled:
+        """Fetches the files that an ended run has left unsaved on its nodes. Only an operator may do that.
+
+        If one of several nodes cannot send them, it raises InfraError, or with `allow_incomplete` sets `problem`.
+        """
+        from mlops_infra.client.runs.pull_unsaved import pull_unsaved
+
+        session = self.session
+        found = self._find(run)
+        if found.has_ended:
+            runs.wait_until_saved(session, [found], self._say)
+        check_not_removed(session, found.id, found.artifacts, self._say)
+        folder = self._folder / (to or f"outputs/{found.id}-unsaved")
+        pulled = pull_unsaved(session, found, folder, overwrite=overwrite, say=self._say)
+        if pulled.problem and not allow_incomplete:
+            raise pulled.problem
+        return pulled
+
+    @explaining()
     def remove_files(self, run: Run | str, paths: Sequence[str] = (), *, dry_run: bool = False) -> Removed:
         """Deletes these paths, or all files, from all snapshots of a run or of a sweep's runs. It does not ask."""
         removal = self.prepare_removal(run, paths)
@@ -436,10 +466,14 @@ class Client:
         resume: str,
         snapshot: str = "",
         at_most: int | None = None,
+        overwrite: bool = False,
     ) -> Submission:
         check_request(command, options, self._folder, again=again, resume=resume)
         if snapshot and not resume:
             raise UsageError("--snapshot needs --resume", remedy=f"mlops run --resume ID --snapshot {snapshot}")
+        if overwrite and not (resume and command):
+            remedy = "mlops run --resume ID --overwrite -- COMMAND"
+            raise UsageError("--overwrite needs --resume and a command, with which your files are sent", remedy=remedy)
         earlier = self._find(again or resume) if again or resume else None
         if earlier and resume and earlier.kind == "sweep":
             raise UsageError(
@@ -453,6 +487,7 @@ class Client:
             submission = self._of_project(command, *completed(options, "run", self._folder, self._say))
         if earlier and resume:
             submission.resume(earlier, has_own_limit=options.save_limit is not None, snapshot=snapshot)
+            settle_conflicts(submission, overwrite=overwrite)
         if at_most is not None:
             check_at_most(at_most)
             if not (sweep := submission.recipe.sweep):
@@ -550,6 +585,7 @@ class Client:
         version = NewVersion.prepare(self.session, words, endpoint, options, self._folder, self._say)
         if resume:
             version.submission.resume(self._find(resume), has_own_limit=False)
+            settle_conflicts(version.submission, overwrite=False)
         _below_outer_run(version.submission, list(words), endpoint, options, resume)
         return version
 

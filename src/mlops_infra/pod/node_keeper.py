@@ -24,6 +24,7 @@ from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.tracking import PROOF_HEADER, Tracking
 from mlops_infra.pod.node_cache.cache_contents import Contents, Kind
+from mlops_infra.pod.node_cache.leftover_pruning import free_room, prune_leftovers
 from mlops_infra.pod.node_cache.prepared import prune_prepared
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within, restore_reserve
 from mlops_infra.pod.watchdogs.reserve import ReserveWatch
@@ -120,6 +121,9 @@ class CacheWatch:
         for caches in by_disk.values():
             with self.troubles.survived(f"freeing the disk of {', '.join(caches)}"):
                 restore_reserve(list(caches.values()))
+        # After the caches, whose content can be fetched again, and before any run is stopped for lack of room.
+        with self.troubles.survived("pruning the unsaved files of ended runs"):
+            self._prune_leftovers()
         with self.troubles.survived("measuring the folders of runs"):
             self._reserve.look()
         for device, caches in by_disk.items():
@@ -133,6 +137,14 @@ class CacheWatch:
                 self._log_disk(f"disk {device}", disk, caches)
         with self.troubles.survived("writing the report"):
             write_atomically(self.report, json.dumps({"time": time.time(), "disks": disks}).encode())
+
+    def _prune_leftovers(self) -> None:
+        roots = list(self._runs.values())
+        deleted = [pod for root in roots for pod in prune_leftovers(root, self.limit)]
+        if roots and (disk := Disk.of(roots[0])).needs_pruning:
+            deleted += free_room(roots, disk.reserves.pruning - disk.free)
+        if deleted:
+            say(f"deleted the unsaved files of {some_of(map(ascii, deleted), _NAMED)}, because their room is needed")
 
     def _log_cache(self, namespace: str, cache: Contents) -> None:
         gone = [entry for entry, freed in cache.deleted.items() if freed or entry.kind is Kind.ENVIRONMENT]

@@ -34,15 +34,16 @@ from mlops_infra.pod.saving.resume import (
     take_over,
 )
 from mlops_infra.pod.saving.retention import settle
-from mlops_infra.pod.saving.reuse import PROJECT, EarlierFolders
+from mlops_infra.pod.saving.reuse import EarlierFolders
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner
+from mlops_infra.pod.saving.tmp_paths import TmpPaths
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Watch
 from mlops_infra.pod.saving.withheld import fingerprints_of
 from mlops_infra.pod.snapshots.generations import LAST_ROUND, attempt_of, generation_of
 from mlops_infra.pod.snapshots.history import History
-from mlops_infra.pod.snapshots.home import with_tilde
+from mlops_infra.pod.snapshots.home import PROJECT, with_tilde
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.packs import Packer
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry, Snapshot
@@ -253,7 +254,9 @@ class Pod:
         (self.top / "outputs").mkdir(parents=True)
         self.write({name: content for name, content in (code or {}).items() if not name.endswith("/")})
         ignored = settings.get("ignored", {})
-        scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()), has_home=True)
+        self.tmp = self.spool.place / "tmp"
+        tmp = TmpPaths.of(Recipe(command=settings.get("command", []), env=settings.get("env", {})), {})
+        scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()), has_home=True, tmp=tmp)
         sent = scanner.scan().versions
         keep_untaken(history, rank, proposed["newest"])
         source = choose(store, commits, proposed["newest"], earlier)
@@ -263,7 +266,9 @@ class Pod:
         variables = settings.get("secrets", {})
         secrets = fingerprints_of(Recipe(command=[], secrets=list(variables)), variables)
         limit = settings.get("limit", NO_SAVE_LIMIT)
-        project = Project(code_after(self.restored, scanner, sent), "outputs", ignored, limit, secrets)
+        scanner.tmp = tmp.with_restored(self.restored.files)
+        code = code_after(self.restored, scanner, sent)
+        project = Project(code, "outputs", ignored, limit, secrets, settings.get("unsent", {}), scanner.tmp)
         self.watch = Watch(scanner, project.code, lambda: self.now, own_accesses)
         uploader = Uploader(store, self.spool)
         copier = Copier(self.top, self.spool, uploader, secrets)
@@ -295,12 +300,14 @@ class Pod:
     def finish(self, ending=Ending.SUCCEEDED):
         """Stores the last snapshot, as a pod with few files does. Returns the obstacle."""
         try:
-            self.saver.notices.name_lost(LastSnapshot.after(self.saver, ending).store())
+            last = LastSnapshot.after(self.saver, ending)
+            self.saver.notices.name_lost(last.store())
         except RequestError as error:
             return obstacle(error)
         except TakenOverError:
             return "a later pod has taken over"
         self.saver.notices.name_withheld()
+        self.saver.notices.name_leftovers(last.left_out)
         return ""
 
     def hand_over(self, ending=Ending.SUCCEEDED):

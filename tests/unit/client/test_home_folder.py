@@ -138,7 +138,12 @@ def test_the_settings_of_an_env_file_withhold_nothing():
         "PATCH": "16 by 16",
     }
     values |= {"ARCH": "AutoModelForSequenceClassification", "PATCH": "16 by 16"}
-    secrets = {"DB_PASS": "correct horse", "DB": "postgres://ada:horse@db/a", "HUB": "a1" * 16, "API_KEY": "abcd-efgh"}
+    secrets = {
+        "DB_PASS": "correct4horse",
+        "DB": "postgres://ada:horse@db/a",
+        "HUB": "a1" * 16,
+        "API_KEY": "sk-abcd1234efgh",
+    }
     tags = EnvFiles(secrets=values | secrets).tags()
     recipe = Recipe(command=[], secrets=[*values, *secrets, "TYPED"], tags=tags)
     found = withheld.fingerprints_of(

@@ -145,7 +145,7 @@ def test_the_budget_keeps_the_newest_whole_checkpoints_and_no_part_of_a_data_set
     pod.wait(16)
     assert [line.split()[0] for line in pod.said] == ["data", "runs/checkpoint-1"] and "--save-limit" in pod.said[0]
     pod.finish()
-    assert len(pod.said) == 4
+    assert len(pod.said) == 5 and pod.said[-1].endswith("--unsaved")
     assert {str(Path(name).parent) for name in new_pod().files()} == {
         "outputs",
         "runs/checkpoint-2",
@@ -361,7 +361,7 @@ def test_a_limit_removes_nothing_that_was_saved(new_pod):
     pod.write({"exp1/work.ipynb": "22", "exp1/model.pt": "x" * 2000, "grows": "x" * 2000})
     pod.finish()
     assert new_pod().files() == {"exp1/work.ipynb": "22", "grows": "small"}
-    assert [line.split()[0] for line in pod.said] == ["exp1/model.pt", "grows"]
+    assert [line.split()[0] for line in pod.said] == ["exp1/model.pt", "grows", "left"]
 
 
 @pytest.mark.parametrize("ending", [Ending.INTERRUPTED, Ending.KILLED, "power cut"])

@@ -145,9 +145,10 @@ def test_kept_credentials_belong_to_their_grant_and_expire_with_it(platform, cli
 
 
 def test_a_file_of_the_home_folder_is_withheld_for_a_credential_but_not_for_the_id_of_a_run(client):
-    recipe = with_credentials_tag(client.session, Recipe(command=[], env=ENV | {"FROM": f"runs:/{ID}/model"}))
+    env = {"API_TOKEN": "0123456789abcdef", "FROM": f"runs:/{ID}/model"}
+    recipe = with_credentials_tag(client.session, Recipe(command=[], env=env))
     (found,) = fingerprints_of(recipe, {})
-    assert found.is_in(b"token: marked-token")
+    assert found.is_in(b"token: 0123456789abcdef")
 
 
 def test_what_a_variable_names_in_the_store_stays_needed(platform, client):

@@ -137,7 +137,7 @@ class Session:
         found = self.api("GET", f"configmaps/{name}", namespace="kueue-system")
         return dict(json.loads(found["data"]["json"])) if found else {}
 
-    def execute(self, pod: str, container: str, command: str) -> Any:
+    def execute(self, pod: str, container: str, command: str | list[str]) -> Any:
         """Returns a context with the WebSocket of a new process in a pod."""
         asked = {"container": container, "command": command, "stdin": "true", "stdout": "true", "stderr": "true"}
         # ssh notices a dead connection itself. During a large copy a ping would be answered too late.

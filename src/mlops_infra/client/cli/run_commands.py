@@ -199,6 +199,11 @@ def pull(
         help="Default: outputs/ID; for a notebook, the project; with --snapshot, outputs/ID-NAME.",
     ),
     overwrite: bool = typer.Option(False, "--overwrite", help="Overwrite local files that differ."),
+    unsaved: bool = typer.Option(
+        False,
+        "--unsaved",
+        help="Fetch what the run has left unsaved on its node instead, to outputs/ID-unsaved. Only for operators.",
+    ),
     as_json: bool = shared.JSON,
 ) -> int:
     """Fetch the files that a run or a notebook has written.
@@ -207,6 +212,8 @@ def pull(
     """
     if lists and (to or overwrite):
         raise UsageError("--list fetches nothing", remedy="Leave out --to and --overwrite.")
+    if unsaved and (lists or paths or snapshot):
+        raise UsageError("--unsaved fetches all unsaved files", remedy="Leave out paths, --list and --snapshot.")
     from mlops_infra.client.cli.file_listing import show_listing
 
     screen = Screen(as_json=as_json)
@@ -215,7 +222,10 @@ def pull(
     if lists:
         show_listing(screen, id_, client.files(id_, paths=paths or (), snapshot=snapshot))
         return 0
-    pulled = client.pull(id_, to, paths=paths or (), snapshot=snapshot, overwrite=overwrite, allow_incomplete=True)
+    if unsaved:
+        pulled = client.pull_unsaved(id_, to, overwrite=overwrite, allow_incomplete=True)
+    else:
+        pulled = client.pull(id_, to, paths=paths or (), snapshot=snapshot, overwrite=overwrite, allow_incomplete=True)
     files = [str(path) for path in pulled.files]
     nothing = "No file was fetched." if pulled.notices else f"{id_} has saved no files."
     screen.answer({"files": files}, "\n".join(files) or nothing)

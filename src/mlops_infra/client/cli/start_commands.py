@@ -53,6 +53,9 @@ def run(
     snapshot: str = typer.Option(
         "", "--snapshot", metavar="NAME", help="For --resume: a snapshot from `mlops pull ID --list`."
     ),
+    overwrite: bool = typer.Option(
+        False, "--overwrite", help="For --resume: if both you and that run have changed a file, use yours."
+    ),
     save_limit: str | None = shared.SAVE_LIMIT,
     with_mlops: bool = typer.Option(False, "--with-mlops", help="Let the command use `mlops` and its Python API."),
     allow_oom_kills: bool | None = typer.Option(
@@ -114,7 +117,7 @@ def run(
         )
     if every is not None and (each or at_most):
         raise UsageError("A schedule cannot be a sweep", remedy="Schedule a script that has `mlops run --each …`.")
-    if (every is not None or each) and (again or resume or snapshot):
+    if (every is not None or each) and (again or resume or snapshot or overwrite):
         raise UsageError("--every and --each take a command, and neither --again nor --resume")
     if interactive and (detach or each or every is not None):
         raise UsageError("-i needs you to stay attached, and so excludes --detach, --each and --every")
@@ -136,7 +139,9 @@ def run(
         limit = USUAL_AT_MOST if at_most is None else at_most
         prepared = client.prepare_sweep(words, parse_each(each), options, at_most=limit)
     else:
-        prepared = client.prepare_run(words, options, again=again, resume=resume, snapshot=snapshot, at_most=at_most)
+        prepared = client.prepare_run(
+            words, options, again=again, resume=resume, snapshot=snapshot, at_most=at_most, overwrite=overwrite
+        )
     prepared.choose_input(is_passed=interactive)
     if dry_run:
         screen.objects(prepared.draft())

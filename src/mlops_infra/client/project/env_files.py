@@ -17,7 +17,8 @@ from mlops_infra.client.project.home_paths import paths_with_tilde
 from mlops_infra.client.project.laptop_paths import local_paths_in
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
-from mlops_infra.pod.contract.secret_files import NAME_OF_A_CREDENTIAL, SETTINGS_TAG
+from mlops_infra.pod.contract.credentials import GUESSED_TAG, has_secret_value, is_credential
+from mlops_infra.pod.contract.secret_files import SETTINGS_TAG
 
 PATHS_TAG = "mlops.env_files"
 """The tag of a notebook with a JSON list of its files of `--env-file`, which `mlops exec` must not send."""
@@ -34,9 +35,6 @@ _OF_ANOTHER_STORE = re.compile(r"AWS_(ACCESS_KEY_ID|ENDPOINT_URL\w*|BEARER_TOKEN
 _PLANNED_WITH = ("MLFLOW_EXPERIMENT_NAME", "PYTHONPATH")
 """These decide a run's experiment and its imports, so they have to be in its recipe."""
 _LOCAL_SERVER = re.compile(r"(//|@)(localhost|127\.0\.0\.1)\b")
-_LOGIN_IN_A_VALUE = re.compile(r"(?i)://[^/\s]*@|(password|pwd|token|key|sig)=")
-_RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)[a-z\d]{20}")
-_NAME_OF_A_DIGEST = re.compile(r"(?i)REVISION|COMMIT|SHA|HASH|DIGEST")
 
 
 @dataclass(frozen=True)
@@ -56,10 +54,12 @@ class EnvFiles:
         return replace(options, env={**env, **self.variables}, secrets=secrets)
 
     def tags(self, earlier_settings: Iterable[str] = ()) -> dict[str, str]:
-        """Returns the tag that names the ordinary settings, so that a model's name is not masked or withheld."""
+        """Returns the tags that name the settings and the mere guesses, so that a model's name withholds no file."""
         settings = [name for name in sorted(self.secrets) if not is_credential(name, self.secrets[name])]
         settings += [name for name in earlier_settings if name not in self.secrets]
-        return {SETTINGS_TAG: ",".join(settings)} if settings else {}
+        doubtful = {name for name, value in self.secrets.items() if not has_secret_value(name, value)}
+        names = {SETTINGS_TAG: settings, GUESSED_TAG: sorted(doubtful.difference(settings))}
+        return {tag: ",".join(names[tag]) for tag in names if names[tag]}
 
     def paths_tag(self, root: Path) -> dict[str, str]:
         """Returns the tag that names the files in this project. An empty list says that there are none."""
@@ -75,12 +75,6 @@ class EnvFiles:
 
 
 NO_ENV_FILES = EnvFiles()
-
-
-def is_credential(name: str, value: str) -> bool:
-    if NAME_OF_A_CREDENTIAL.search(name) or _LOGIN_IN_A_VALUE.search(value):
-        return True
-    return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)
 
 
 def read_env_files(options: Options, folder: Path, say: Callable[[str], None]) -> EnvFiles:

@@ -15,7 +15,7 @@ from datetime import datetime
 
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.session import ExistsError, Session
-from mlops_infra.client.project.env_files import is_credential
+from mlops_infra.pod.contract.credentials import is_credential
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.run_login import PASSWORD, TICKET_VARIABLE, USER, grant_in, id_of_user
 from mlops_infra.pod.contract.secret_files import CREDENTIALS_LABEL, CREDENTIALS_TAG

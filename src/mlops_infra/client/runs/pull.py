@@ -43,8 +43,8 @@ from mlops_infra.pod.snapshots.snapshot import (
     LINK,
     Entry,
     FormatError,
-    is_inside,
-    shown_home,
+    is_below,
+    shown_outside,
     stored_name,
 )
 
@@ -101,14 +101,14 @@ def pull(
 
 
 def _entries_to_pull(session: Session, kept: Kept, paths: Sequence[str], *, is_into_project: bool) -> dict[str, Entry]:
-    """Returns the chosen entries. The files of a notebook's home folder go below outputs/ID, like those of a run."""
+    """Returns the chosen entries. A notebook's files from outside the project go below outputs/ID, like a run's."""
     entries = chosen_entries(session, kept, paths)
     if not (is_into_project and kept.saved):
         return entries
     notebook = kept.saved[0].snapshot
-    home_files = shown_home(notebook)
+    outside = set(shown_outside(notebook).values())
     outputs = posixpath.normpath(f"{notebook.folder}/outputs/{kept.run.id}")
-    return {f"{outputs}/{name}" if is_inside(name, home_files) else name: entry for name, entry in entries.items()}
+    return {f"{outputs}/{name}" if is_below(name, outside) else name: entry for name, entry in entries.items()}
 
 
 @dataclass

@@ -15,11 +15,12 @@ from mlops_infra.common.durations import time_text
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.text import some_of
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.notes import leftovers_text
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.notes import Note
 from mlops_infra.pod.snapshots.generations import late_names
 from mlops_infra.pod.snapshots.history import Commit, History, Saved
-from mlops_infra.pod.snapshots.home import is_in_home, with_tilde
+from mlops_infra.pod.snapshots.home import with_tilde
 from mlops_infra.pod.snapshots.snapshot import FOLDER, FormatError, Stored, shown
 
 
@@ -87,6 +88,11 @@ class Kept:
         """The files, folders and links, by the paths that `pull` gives them."""
         return shown({copy.rank: copy.snapshot for copy in self.saved})
 
+    @property
+    def leftovers(self) -> dict[str, list[str]]:
+        """By `NODE/POD`, the paths that the run's pods have left unsaved on their nodes."""
+        return {place: paths for copy in self.saved for place, paths in copy.snapshot.leftovers.items()}
+
     def summary(self) -> str:
         """Says what is kept and how to get it; nothing if there are no files."""
         files = {path: stored.entry for path, stored in self.entries.items() if stored.entry.kind != FOLDER}
@@ -131,15 +137,20 @@ class Kept:
         return f"{self.run.id} has not ended. These are its files as of {moment}, except those being written."
 
     def left_out(self) -> str:
-        """Names what was not kept on purpose."""
+        """Names what was not kept on purpose, and what of that can still be fetched."""
         reasons = {path: why for copy in self.saved for path, why in copy.snapshot.left_out.items()}
-        texts = []
-        if paths := sorted(path for path in reasons if not is_in_home(path)):
-            texts.append(f"not kept, from outside outputs/: {some_of(paths)}. `mlops logs {self.run.id}` says why.")
-        # The node keeper may have found these, after the log had ended.
-        if paths := sorted(filter(is_in_home, reasons)):
-            texts.append(f"not kept: {some_of(f'{with_tilde(path)} ({reasons[path]})' for path in paths)}.")
-        return " ".join(texts)
+        if not reasons:
+            return self.about_leftovers()
+        # The node keeper may have found these after the log had ended, so each has its reason.
+        paths = some_of(f"{with_tilde(path)} ({reasons[path]})" for path in sorted(reasons))
+        return " ".join(filter(None, (f"not kept: {paths}.", self.about_leftovers())))
+
+    def about_leftovers(self) -> str:
+        if not self.leftovers:
+            return ""
+        nodes = sorted({place.partition("/")[0] for place in self.leftovers})
+        paths = sorted({with_tilde(path) for left in self.leftovers.values() for path in left})
+        return leftovers_text(self.run.id, nodes, paths)
 
     def loss(self) -> str:
         """Says what an ended run has written that is in no snapshot; nothing if all is."""
@@ -192,4 +203,4 @@ def after_stop(session: Session, run: Run) -> tuple[str, InfraError | None]:
     except RequestError as failure:
         brief = f"{run.id} is stopped, but MLflow cannot tell whether its last files are saved"
         return "", InfraError(brief, details=failure.message, remedy=f"Later: mlops pull {run.id}")
-    return kept.summary(), unsaved_error(run, [], kept.loss())
+    return "; ".join(filter(None, (kept.summary(), kept.about_leftovers()))), unsaved_error(run, [], kept.loss())

@@ -13,7 +13,8 @@ from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept, named_commits, unsaved_error
 from mlops_infra.client.runs.waiting_files import notes_by_run
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, Piece, is_inside, own_name, shown_home
+from mlops_infra.pod.snapshots.home import with_tilde
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, Piece, is_inside, own_name, shown_outside
 
 JOURNALS = ("-wal", "-shm", "-journal")
 """What SQLite adds to the name of a database for the files that belong to it."""
@@ -87,13 +88,23 @@ def chosen_entries(session: Session, kept: Kept, paths: Sequence[str]) -> dict[s
         found = _below(path, entries)
         if not found and run.kind != "notebook" and is_inside(path, "outputs"):
             found = _below(posixpath.relpath(path, "outputs"), entries)
-        if not found and path.startswith("~/") and kept.saved:
-            found = _below(shown_home(kept.saved[0].snapshot) + path[1:], entries)
+        if not found:
+            found = _below(_as_shown(path, kept), entries)
         if not found:
             brief = f"{run.id} has no saved file or folder {given}"
             raise InfraError(brief, details=kept.left_out(), remedy=f"mlops pull {run.id} --list")
         chosen |= found
     return {name: entries[name] for name in _with_companions(chosen, entries)}
+
+
+def _as_shown(path: str, kept: Kept) -> str:
+    """Returns the name in a pull of a path that begins with ~/ or /tmp/."""
+    for copy in kept.saved:
+        for root, folder in shown_outside(copy.snapshot).items():
+            start = with_tilde(f"{root}/")
+            if path.startswith(start):
+                return f"{folder}/{path.removeprefix(start)}"
+    return path
 
 
 def _below(path: str, names: Iterable[str]) -> set[str]:

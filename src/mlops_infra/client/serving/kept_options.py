@@ -13,7 +13,6 @@ from mlops_infra.client.base.run_options import ENDPOINT_DEFAULTS, EndpointOptio
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.team_values import read_values
 from mlops_infra.client.project.defaults import merged_with
-from mlops_infra.client.project.env_files import is_credential
 from mlops_infra.client.runs.runs import find_run
 from mlops_infra.client.runs.submit import recipe_of
 from mlops_infra.client.serving.language_models import is_language_model
@@ -23,6 +22,7 @@ from mlops_infra.client.serving.serving_objects import OPTIONS
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.contract.credentials import is_credential
 from mlops_infra.pod.contract.endpoints import SERVES
 from mlops_infra.pod.contract.team_values import OF_TEAM, TEAM_SECRETS
 from mlops_infra.pod.jobs.variables import texts_of

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
+from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError, ignoring
 from mlops_infra.pod.contract.notes import (
@@ -37,6 +38,14 @@ def how_to_free_room(why: str) -> str:
     if why == OTHERS_FILL_DISK:
         return ASK_FOR_ROOM
     return "`mlops usage` lists the largest runs, and `mlops rm ID` frees their room."
+
+
+def leftovers_text(id_: str, nodes: Iterable[str], paths: Iterable[str]) -> str:
+    """Names what a run has left unsaved on its nodes, and how to get it."""
+    return (
+        f"left on {some_of(nodes)} until the room is needed: {some_of(paths)}. "
+        f"An operator can fetch these files: mlops pull {id_} --unsaved"
+    )
 
 
 def obstacle(error: RequestError) -> str:

@@ -67,6 +67,8 @@ class Earlier:
     saved: str
     generation: int = 0
     """The snapshot that is restored exactly as it is. Without one, it is what an automatic restart would get."""
+    overwritten: list[str] = field(default_factory=list)
+    """The files of the new code that stay as they are, whatever that run has done to them."""
 
 
 @dataclass(frozen=True, kw_only=True)

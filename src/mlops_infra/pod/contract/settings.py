@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field
 
 from mlops_infra.pod.contract.formats import FORMAT, known_fields, read_values
 
-REVISION = 1
+REVISION = 2
 """What `mlops` and its pods need of a platform. It rises when they cannot work without something that `up` adds."""
 _CONSTANT_FLAGS = {"has_node_keeper": True, "keeps_folders": True, "can_launch": True}
 """The `mlops` of release 0.5 reads these. It takes a missing one for false, and then saves less safely."""

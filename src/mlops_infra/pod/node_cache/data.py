@@ -23,8 +23,10 @@ from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.folders import is_in_s3
+from mlops_infra.pod.contract.names import RUNS_FOLDER
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.cache_contents import Contents
+from mlops_infra.pod.node_cache.leftover_pruning import free_room, size_of_leftovers
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within
 from mlops_infra.pod.node_cache.source import Source
 from mlops_infra.pod.node_cache.weight_copies import is_copy
@@ -147,8 +149,13 @@ class DataSets:
         # Measuring the cache takes time, so with enough room that is left to the node keeper.
         if size > room():
             contents = Contents.measured(self.root)
+            runs = Path(RUNS_FOLDER)
             if (rest := min(self.limit, contents.size + room()) - size) >= 0:
                 keep_within(rest, contents)
+            elif contents.size + room() + size_of_leftovers(runs) >= size:
+                keep_within(0, contents)
+            if 0 < size - room() <= size_of_leftovers(runs):
+                free_room([runs], size - room())
         if size > max(room(), 0):
             left = size_text(max(room(), 0))
             brief = f"{title} needs {size_text(size)} more, and this node has room for {left}."

@@ -122,3 +122,9 @@ def erase(parent: int, name: str, problems: list[OSError]) -> int:
         except OSError as error:
             problems.append(error)
     return freed
+
+
+def size_of(place: Path) -> int:
+    """Returns the bytes that a file or folder takes on its disk."""
+    with entered(place.parent, (), TO_READ) as root:
+        return sum(found.status.st_blocks * 512 for found in walk(root, place.name, 0, []))

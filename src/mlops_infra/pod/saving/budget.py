@@ -35,26 +35,29 @@ def counted_size(entries: Mapping[str, Entry | Version], outputs: str) -> int:
 
 
 def within_limit(
-    entries: Mapping[str, Entry | Version], saved: Mapping[str, Entry], outputs: str, limit: int
+    entries: Mapping[str, Entry | Version], saved: Mapping[str, Entry], outputs: str, limit: int, used: int = 0
 ) -> tuple[dict[str, Entry | Version], dict[str, str]]:
-    """Returns what `--save-limit` allows, and by path why the rest is left out. What is saved already comes first."""
-    if counted_size(entries, outputs) <= limit:
+    """Returns what `--save-limit` allows, and by path why the rest is left out. What is saved already comes first.
+
+    Other files have `used` a part of the limit.
+    """
+    if counted_size(entries, outputs) + used <= limit:
         return dict(entries), {}
-    kept, reasons = _saved_ones_first(entries, saved, outputs, limit)
+    kept, reasons = _saved_ones_first(entries, saved, outputs, limit, used)
     # The program has deleted a saved checkpoint for one that is left out.
     emptied = {form_of(path) for path in reasons} - {form_of(path) for path in kept}
     if replaced := {path for path in saved.keys() - entries.keys() if form_of(path) in emptied}:
         earlier = {path: entry for path, entry in saved.items() if is_below(path, replaced)}
-        return _saved_ones_first({**entries, **earlier}, saved, outputs, limit)
+        return _saved_ones_first({**entries, **earlier}, saved, outputs, limit, used)
     return kept, reasons
 
 
 def _saved_ones_first(
-    entries: Mapping[str, Entry | Version], saved: Mapping[str, Entry], outputs: str, limit: int
+    entries: Mapping[str, Entry | Version], saved: Mapping[str, Entry], outputs: str, limit: int, used: int
 ) -> tuple[dict[str, Entry | Version], dict[str, str]]:
     kept = {path: entry for path, entry in entries.items() if path in saved and saved[path].kind == entry.kind}
     new = {path: entry for path, entry in entries.items() if path not in kept}
-    room = limit - counted_size(kept, outputs)
+    room = limit - used - counted_size(kept, outputs)
     growth = {path: kept[path].size - saved[path].size for path in kept if not is_inside(path, outputs)}
     reasons = {}
     for path in sorted(growth, key=lambda path: -growth[path]):

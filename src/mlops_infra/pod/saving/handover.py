@@ -19,6 +19,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.saving.copying import Copier, Copy
 from mlops_infra.pod.saving.results import Project, Results
 from mlops_infra.pod.saving.scan import Scan, Version
+from mlops_infra.pod.saving.tmp_paths import TmpPaths
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Observation
 from mlops_infra.pod.saving.withheld import Fingerprint
@@ -104,6 +105,7 @@ def read_results(spool: Spool, uploader: Uploader, top: Path) -> tuple[Results, 
     state = _read(spool, _STATE)
     secrets = [Fingerprint(*values) for values in code.get("secrets", ())]
     project = Project(_versions(code["code"]), code["outputs"], code["ignored"], code["limit"], secrets)
+    project = replace(project, unsent=code.get("unsent", {}), tmp=TmpPaths(*code.get("tmp", ())))
     uploader.borrowed = code["borrowed"]
     copier = Copier(top, spool, uploader, secrets)
     copier.pack_sizes = state["pack_sizes"]

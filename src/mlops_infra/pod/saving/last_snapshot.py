@@ -11,10 +11,11 @@ from mlops_infra.pod.common.notes import NoRoomError
 from mlops_infra.pod.common.web import unavailable
 from mlops_infra.pod.saving.copying import GONE
 from mlops_infra.pod.saving.handover import Remains, forget_folder, write_remains, write_state
-from mlops_infra.pod.saving.results import Draft, Results
+from mlops_infra.pod.saving.leftovers import leftovers_among, note_leftovers
+from mlops_infra.pod.saving.results import MOST_NAMED, Draft, Results
 from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
-from mlops_infra.pod.saving.uploader import MissingPacksError
+from mlops_infra.pod.saving.uploader import UNCHECKED_BYTES, MissingPacksError
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.files import is_log
 from mlops_infra.pod.snapshots.generations import AGREED_ROUND, LAST_ROUND, attempt_of, generation_of
@@ -35,6 +36,8 @@ class LastSnapshot:
         self.results = results
         self.remains = remains
         self._generation = generation_of(attempt_of(results.spool.origin.generation), LAST_ROUND)
+        self.left_out: dict[str, str] = {}
+        """By path, why the stored snapshot lacks it on purpose."""
         self._stored: Snapshot | None = None
 
     @classmethod
@@ -99,17 +102,36 @@ class LastSnapshot:
         missed: set[str] = set()
         while True:
             try:
-                return self._commit(gives_up=gives_up)
+                # A node that dies during a long upload of scratch data must not take the other results with it.
+                if self.results.spool.origin.nodes == 1 and self._unsaved_scratch_size() > UNCHECKED_BYTES:
+                    self._commit(gives_up=gives_up, with_scratch=False)
+                return self._commit(gives_up=gives_up, with_scratch=True)
             except MissingPacksError as error:
                 if missed.issuperset(error.args[0]):
                     raise unavailable("the store has lost files that were just uploaded") from None
                 missed.update(error.args[0])
 
-    def _commit(self, *, gives_up: bool) -> Snapshot:
+    def _unsaved_scratch_size(self) -> int:
+        changed = self.remains.seen.changed
+        unsaved = changed.keys() - self.results.copier.copied.keys()
+        return sum(changed[path].size for path in unsaved if self.results.scratch.has(path))
+
+    def _with_leftovers(self, snapshot: Snapshot, draft: Draft) -> Snapshot:
+        """Has the unsaved files stay on the node, and returns the snapshot that says where they are."""
+        spool = self.results.spool
+        self.left_out = draft.left_out
+        paths = leftovers_among(draft.left_out)
+        note_leftovers(spool.folder, paths)
+        if not paths:
+            return snapshot
+        own = {f"{spool.origin.node}/{spool.origin.pod}": paths[:MOST_NAMED]}
+        return replace(snapshot, leftovers=snapshot.leftovers | own)
+
+    def _commit(self, *, gives_up: bool, with_scratch: bool) -> Snapshot:
         results = self.results
         is_alone = results.spool.origin.nodes == 1
-        draft = results.last_draft(self.remains.seen, self.remains.unfinished)
-        snapshot = results.snapshot_of(draft, self.remains.seen)
+        draft = results.last_draft(self.remains.seen, self.remains.unfinished, with_scratch=with_scratch)
+        snapshot = self._with_leftovers(results.snapshot_of(draft, self.remains.seen), draft)
         if is_alone and not results.latest.time and snapshot == results.latest:
             return snapshot  # A run that has never had a file needs no list.
         snapshot = replace(snapshot, time=self.remains.time, is_last=True)

@@ -4,25 +4,34 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
 from mlops_infra.pod.common.environment import CODE, CONTROL
 from mlops_infra.pod.node_cache.cache import CACHE
-from mlops_infra.pod.node_cache.guarded_walk import TO_CHANGE, entered, erase
 from mlops_infra.pod.saving.handover import Remains, read_remains, read_results, write_remains
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot
+from mlops_infra.pod.saving.leftovers import clear_spool, leftovers_among, note_leftovers
 from mlops_infra.pod.saving.results import Results
-from mlops_infra.pod.saving.reuse import PROJECT
+from mlops_infra.pod.saving.reuse import offered_paths
 from mlops_infra.pod.saving.scan import Scanner
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Observation, Watch
 from mlops_infra.pod.snapshots.files import open_for_reading
-from mlops_infra.pod.snapshots.home import HOME, is_result_in_home, place_of
+from mlops_infra.pod.snapshots.home import (
+    HOME,
+    LEFTOVERS,
+    PROJECT,
+    TMP,
+    is_in_tmp,
+    is_result_in_home,
+    path_in_spool,
+    place_of,
+)
 from mlops_infra.pod.snapshots.ignore import Ignored
-from mlops_infra.pod.snapshots.snapshot import is_below, parents_of
+from mlops_infra.pod.snapshots.snapshot import FILE, is_below, parents_of
 from mlops_infra.pod.snapshots.spool import Spool, pinned_inside
 
 
@@ -57,6 +66,8 @@ class LeftFolder:
         if remains is None:
             remains = self._after_sudden_end(results, known)
             write_remains(self._spool, remains)
+        if not (self._spool.folder / LEFTOVERS).exists():
+            note_leftovers(self._spool.folder, leftovers_among(remains.seen.scan.left_out))
         self._followed = remains.seen.scan.followed
         results.copier.forget_outdated(remains.seen)
         return LastSnapshot(results, remains)
@@ -72,11 +83,7 @@ class LeftFolder:
         if uploader.is_taken_over():
             return
         for path in stored:
-            file = self._in_pod(path)
-            # What a link leads to may be another path's file too, or belong to the cache.
-            if not is_below(path, self._followed):
-                with suppress(OSError), self._pinned(file.parent) as folder:
-                    (folder / file.name).unlink()
+            self._delete(path)
 
     def forget_deleted_files(self, last: LastSnapshot) -> None:
         """Takes the files that `delete_stored_files` has freed out of the notes. The run's next pod has got them."""
@@ -91,13 +98,37 @@ class LeftFolder:
         write_remains(self._spool, last.remains)
 
     def clear(self, *, keeps_results: bool) -> None:
-        """Deletes the pod's environment, /tmp and hidden files. A container that starts late still needs CONTROL."""
-        for name in ("work", "tmp"):
-            with suppress(OSError), entered(self._spool.folder, [name], TO_CHANGE) as folder:
-                for inner in os.listdir(folder):  # noqa: PTH208 - a descriptor
-                    is_result = keeps_results and (inner == CODE.name or is_result_in_home(inner))
-                    if name == "tmp" or not (is_result or inner == CONTROL.name):
-                        erase(folder, inner, [])
+        """Deletes the pod's environment, /tmp and hidden files, but not its leftovers."""
+
+        def is_spared(name: str) -> bool:
+            is_result = keeps_results and (name == CODE.name or is_result_in_home(name))
+            # A container that starts late still needs CONTROL.
+            return is_result or name == CONTROL.name
+
+        results: Collection[str] = ()
+        if keeps_results:
+            remains = read_remains(self._spool)
+            results = remains.seen.changed if remains else offered_paths(self._spool.folder)
+        clear_spool(self._spool.folder, is_spared, {path_in_spool(path) for path in results if is_in_tmp(path)})
+
+    def delete_scratch_data(self, last: LastSnapshot) -> None:
+        """Deletes the scratch data that is in no pack, for the sake of the other results."""
+        for path, version in last.remains.seen.changed.items():
+            if version.kind == FILE and last.results.scratch.has(path) and path not in last.results.copier.copied:
+                self._delete(path)
+
+    def delete_leftovers(self) -> None:
+        """Deletes those outside the results' folders now, and lets the others go with those folders."""
+        note_leftovers(self._spool.folder, ())
+        if not self._followed:
+            self.clear(keeps_results=True)
+
+    def _delete(self, path: str) -> None:
+        file = self._in_pod(path)
+        # What a link leads to may be another path's file too, or belong to the cache.
+        if not is_below(path, self._followed):
+            with suppress(OSError), self._pinned(file.parent) as folder:
+                (folder / file.name).unlink()
 
     def delete_log(self) -> None:
         with suppress(OSError), self._pinned(CONTROL) as folder:
@@ -108,6 +139,8 @@ class LeftFolder:
         scanner = Scanner(self._top / PROJECT, project.outputs, Ignored(project.ignored), confined_to=self._top)
         # Only an agent that saves the home folder has noted the secrets that keep files of it out.
         scanner.has_home = HOME in project.code
+        if TMP in project.code:
+            scanner.tmp = project.tmp
         whole = {path: copy.version for path, copy in results.copier.copied.items()}
         seen = Watch(scanner, project.code).observe_remains(whole, known)
         # Only the pod could follow these links, so they keep the files that were saved for them.

@@ -20,6 +20,7 @@ from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.saving.left_folder import LeftFolder
 from mlops_infra.pod.saving.rescue import Rescue
 from mlops_infra.pod.saving.reuse import OFFERS, withdraw_offers
+from mlops_infra.pod.snapshots.home import LEFTOVERS
 from mlops_infra.pod.snapshots.spool import ORIGIN, SAVED, STOP, UNSAVED, Spool, pinned
 
 _RETRIED_EVERY = 10
@@ -111,15 +112,17 @@ class LeftSpools:
             if age > _STRAY_SECONDS and not _may_have_results(place):
                 erase(int(place.parent.name), place.name, [])
             return
-        is_short = Disk.of(place.parent).needs_pruning and any(place.glob(OFFERS))
-        if place.name in self._cleared and age < _REUSABLE_SECONDS and not is_short:
+        is_old = age >= _REUSABLE_SECONDS
+        is_expired = is_old and not (place / LEFTOVERS).exists()
+        ends_offers = (is_old or Disk.of(place.parent).needs_pruning) and any(place.glob(OFFERS))
+        if place.name in self._cleared and not (is_expired or ends_offers):
             return
         with closing(Spool(place)) as spool:
-            if age >= _REUSABLE_SECONDS or not os.path.lexists(spool.folder / "work"):
+            if is_expired or not os.path.lexists(spool.folder / "work"):
                 erase(int(place.parent.name), place.name, [])
                 self._cleared.discard(place.name)
                 return
-            if is_short or (spool.folder / STOP).exists():
+            if ends_offers or (spool.folder / STOP).exists():
                 withdraw_offers(spool.folder)
             folder = LeftFolder(spool, self._cache)
             folder.clear(keeps_results=any(spool.folder.glob(OFFERS)))

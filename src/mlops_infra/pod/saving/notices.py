@@ -8,12 +8,14 @@ from collections.abc import Callable, Collection, Mapping
 
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.text import some_of
-from mlops_infra.pod.saving.budget import within_limit
+from mlops_infra.pod.common.notes import leftovers_text
+from mlops_infra.pod.saving.leftovers import IN_CACHE, leftovers_among
 from mlops_infra.pod.saving.results import Draft, Results
 from mlops_infra.pod.saving.scan import MOST_ENTRIES
-from mlops_infra.pod.saving.set_aside import PARTIAL, whole_entries
+from mlops_infra.pod.saving.scratch import NOT_UPLOADED
+from mlops_infra.pod.saving.set_aside import PARTIAL
 from mlops_infra.pod.saving.watch import Observation
-from mlops_infra.pod.snapshots.home import HOME, with_tilde
+from mlops_infra.pod.snapshots.home import HOME, TMP, is_in_home, with_tilde
 from mlops_infra.pod.snapshots.snapshot import FOLDER, is_inside, parents_of
 
 _NAMED_AFTER = 60
@@ -37,7 +39,7 @@ class Notices:
             for path, version in seen.changed.items():
                 if version.size and not is_inside(path, project.outputs):
                     places = [place for place in parents_of(path) if not is_inside(project.outputs, place)]
-                    places = [place for place in places if place != HOME]
+                    places = [place for place in places if place not in (HOME, TMP)]
                     sizes[places[-1] if places else path] += version.size
         for path in self._new("large", [path for path in sizes if sizes[path] >= _LARGE]):
             advice = _how_to_ignore(path, is_folder=seen.changed[path].kind == FOLDER)
@@ -50,6 +52,7 @@ class Notices:
         self._name_left_out(seen)
         self.name_lost({path: draft.lost[path] for path in self._new("lost", draft.lost)})
         self.name_withheld()
+        self._name_once({path: why for path, why in draft.skipped.items() if why != NOT_UPLOADED})
         if locked := self._new("locked", draft.locked):
             self._say(f"no backup of {some_of(locked)} can be made now. It is saved later, at the latest at the end.")
         still_open = {path for path in seen.unfinished if seen.time >= seen.began[path] + _NAMED_AFTER}
@@ -73,20 +76,35 @@ class Notices:
             self._say(f"{some_of(sorted(path for path in reasons if reasons[path] == why))} cannot be saved: {why}")
 
     def name_withheld(self) -> None:
-        self._name_once(self._results.copier.withheld)
+        """Names the files with secrets: those that are withheld, and the results that are saved all the same."""
+        copier = self._results.copier
+        self._name_once(copier.withheld)
+        new = self._new("exposed", copier.exposed)
+        for name in sorted({copier.exposed[path] for path in new}):
+            paths = some_of(path for path in new if copier.exposed[path] == name)
+            self._say(
+                f"warning: the value of {name} is in {paths}, and everybody who can read this run's results can read "
+                f"it. Replace that secret, or delete the saved files after the run's end with "
+                f"`mlops rm {self._results.spool.origin.id} PATH`."
+            )
+
+    def name_leftovers(self, left_out: Mapping[str, str]) -> None:
+        """Says what stays on the node after the last snapshot, and how to get it."""
+        origin = self._results.spool.origin
+        self._name_once({path: why for path, why in left_out.items() if ("limit", path) not in self._named})
+        if paths := leftovers_among(left_out):
+            self._say(leftovers_text(origin.id, [origin.node], paths))
 
     def _name_once(self, reasons: Mapping[str, str]) -> None:
-        new = self._new("left out", reasons)
+        # The agent has named those in ~/.cache already, with their size.
+        new = [path for path in self._new("left out", reasons) if not (is_in_home(path) and reasons[path] == IN_CACHE)]
         for why in sorted({reasons[path] for path in new}):
             self._say(f"not kept, because {why}: {some_of(path for path in new if reasons[path] == why)}")
 
     def _name_left_out(self, seen: Observation) -> None:
         self._name_once(seen.scan.left_out)
-        project = self._results.project
         # A folder that is still growing is in no snapshot yet, but it is named at once.
-        _, reasons = within_limit(
-            seen.changed, whole_entries(self._results.latest.entries), project.outputs, project.limit
-        )
+        _, reasons = self._results.within_limit(seen.changed)
         paths = self._new("limit", reasons)
         for path in paths[:10]:
             self._say(f"{path} is not kept: {reasons[path]}. {_HOW_TO_KEEP}")
@@ -100,7 +118,7 @@ class Notices:
 
 
 def _how_to_ignore(path: str, *, is_folder: bool) -> str:
-    line = "/" + re.sub(r"[][*?\\]| $", r"\\\g<0>", path)
+    line = "/" + re.sub(r"[][*?\\]| $", r"\\\g<0>", with_tilde(path).removeprefix("/"))
     if is_folder:
         line += "/"
-    return f"If later runs need not keep it, add the line `nosave: {line}` to the project's .mlopsignore."
+    return f"If later runs need not keep it, add this line to the project's .mlopsignore: nosave: {line}"

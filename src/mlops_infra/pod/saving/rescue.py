@@ -1,6 +1,7 @@
 """Saves what one pod has left on its node. The node keeper does this, with a login of the platform.
 
-It deletes a result only when a stored list has its content, or after `mlops rm --unsaved`.
+It deletes a result only when a stored list has its content, or after `mlops rm --unsaved`. Scratch data
+also goes if the other results wait for the room that it takes.
 """
 
 from __future__ import annotations
@@ -21,12 +22,13 @@ from mlops_infra.pod.common.log import save_file
 from mlops_infra.pod.common.notes import end_run, is_discarded, obstacle, remove_note
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.contract.notes import DISCARDED, Note, Origin, write_note
+from mlops_infra.pod.contract.notes import DISCARDED, DISK_IS_FULL, OTHERS_FILL_DISK, Note, Origin, write_note
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.saving.copying import GONE, uses
 from mlops_infra.pod.saving.handover import forget_folder, has_folder_to_save, read_lost
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError
 from mlops_infra.pod.saving.left_folder import LeftFolder
+from mlops_infra.pod.saving.leftovers import note_leftovers
 from mlops_infra.pod.saving.reuse import withdraw_offers
 from mlops_infra.pod.saving.uploader import MissingPacksError, Uploader
 from mlops_infra.pod.snapshots.generations import late_name
@@ -77,7 +79,7 @@ class Rescue:
             if why := self._try_to_save(gives_up=gives_up):
                 if not gives_up:
                     self._set_obstacle(why)
-                    self._free_stored_files()
+                    self._free_room(why)
                     return False
                 self._discard()
             self._conclude()
@@ -196,16 +198,28 @@ class Rescue:
             withdraw_offers(self.spool.folder)
             self.spool.end_file.unlink()
 
-    def _free_stored_files(self) -> None:
+    def _free_room(self, why: str) -> None:
         """Deletes the stored files on a short disk, while others still wait. That may be the room which they lack."""
         if not (self._last and Disk.of(self.spool.folder).needs_pruning):
             return
         with suppress(RequestError, OSError, ValueError):
             self._folder.delete_stored_files(self._uploader)
+        # A store on this disk may be full, or evicted, because of the very files that it would never take.
+        lacks_disk = why in (DISK_IS_FULL, OTHERS_FILL_DISK)
+        with suppress(OSError, ValueError):
+            if lacks_disk or self._is_below_reserve():
+                self._folder.delete_leftovers()
+            # Scratch data may be the run's model, so a mere outage of the store is no reason to delete it.
+            if lacks_disk and self._is_below_reserve():
+                self._folder.delete_scratch_data(self._last)
+
+    def _is_below_reserve(self) -> bool:
+        return Disk.of(self.spool.folder).is_below_reserve
 
     def _discard(self) -> None:
         """Deletes the files first, because a full disk takes no note of that."""
         has_files = has_folder_to_save(self.spool) or self.spool.list_file.exists() or bool(self._lost)
+        note_leftovers(self.spool.folder, ())
         self._folder.clear(keeps_results=False)
         self.spool.list_file.unlink(missing_ok=True)
         self.spool.keep_only(())

@@ -50,12 +50,13 @@ from mlops_infra.pod.saving.retention import settle
 from mlops_infra.pod.saving.reuse import EarlierFolders, unsaved_predecessors, withdraw_offers
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
+from mlops_infra.pod.saving.tmp_paths import TmpPaths
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Watch
 from mlops_infra.pod.saving.withheld import fingerprints_of
 from mlops_infra.pod.snapshots.generations import generation_of
 from mlops_infra.pod.snapshots.history import History
-from mlops_infra.pod.snapshots.home import HOME, with_tilde
+from mlops_infra.pod.snapshots.home import HOME, TMP, with_tilde
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
 from mlops_infra.pod.snapshots.spool import SAVED, STOP, UNSAVED, Spool
@@ -81,6 +82,8 @@ class Keeping:
         self._peers = Peers.of(job) if job.size > 1 else None
         outputs = posixpath.normpath(f"{order.recipe.folder}/outputs")
         self._scanner = Scanner(CODE, outputs, Ignored(order.recipe.ignored), (*SCRATCH, CACHE), has_home=True)
+        if order.recipe.has_program:
+            self._scanner.tmp = TmpPaths.of(order.recipe, os.environ)
         self._code: dict[str, Version] = {}
         self._restored = Restored()
         self._saver: Saver | None = None
@@ -126,9 +129,9 @@ class Keeping:
         if earlier and not (self._restored.source.saved or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
         tell_about(self._restored, earlier, self._code, origin.node, lambda text: self._log.say(with_tilde(text)))
-        has_home = any(HOME in copy.snapshot.entries for copy in self._restored.source.saved)
-        if has_home and origin.kind == "release":
-            self._log.say("a release does not get the files of the run's home folder")
+        for root, place in ((HOME, "home folder"), (TMP, "folder /tmp")):
+            if origin.kind == "release" and any(root in copy.snapshot.entries for copy in self._restored.source.saved):
+                self._log.say(f"a release does not get the files of the run's {place}")
 
     @property
     def restored_files(self) -> frozenset[str]:
@@ -193,11 +196,14 @@ class Keeping:
     def prepare_saving(self, program: Program) -> None:
         """Takes the folder as the starting point of all snapshots. That is after `restore`, and before the program."""
         recipe = self._recipe
+        assert self._scanner.tmp is not None
+        tmp = self._scanner.tmp.with_restored(self._restored.files)
+        self._scanner.tmp = tmp
         code = code_after(self._restored, self._scanner, self._code)
         uploader = Uploader(self._tracking, self._spool)
         secrets = fingerprints_of(recipe, os.environ)
         copier = Copier(CODE, self._spool, uploader, secrets)
-        project = Project(code, self._scanner.outputs, recipe.ignored, recipe.save_limit, secrets)
+        project = Project(code, self._scanner.outputs, recipe.ignored, recipe.save_limit, secrets, recipe.unsent, tmp)
         results = Results(project, Snapshot(folder=recipe.folder, outputs=recipe.saved), copier, uploader, self._spool)
         watch = Watch(self._scanner, code, accesses=program.accesses)
         saver = Saver(watch, results, self._peers, say=self._log.say, report=self._report)
@@ -307,6 +313,7 @@ class Keeping:
             return ""
         self._saver.notices.name_lost(lost)
         self._saver.notices.name_withheld()
+        self._saver.notices.name_leftovers(last.left_out)
         # Files that cannot be read stay on the node, with the keeper's note.
         self._is_handed_over = bool(lost)
         return "; ".join(f"{with_tilde(path)!r}: {why}" for path, why in lost.items())

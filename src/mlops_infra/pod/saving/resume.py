@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from mlops_infra.common.durations import time_text
@@ -29,7 +29,7 @@ from mlops_infra.pod.snapshots.generations import (
 from mlops_infra.pod.snapshots.history import Commit, History, Saved, last_snapshots
 from mlops_infra.pod.snapshots.packs import PackError, Progress, TakeLocal
 from mlops_infra.pod.snapshots.restore import fetch_plain_files, restore
-from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry, Snapshot
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry, Snapshot, is_below, parents_of
 
 
 class OutdatedError(Exception):
@@ -87,12 +87,29 @@ def choose(tracking: Tracking, commits: list[Commit], newest: int, earlier: Earl
         return Restart([])
     whole = [commit for commit in History(tracking, earlier.artifacts).commits() if commit.is_whole]
     if not earlier.generation:
-        return restarts(whole)[whole[0].generation] if whole else Restart([])
+        return _beneath(earlier.overwritten, restarts(whole)[whole[0].generation]) if whole else Restart([])
     for commit in whole:
         if commit.generation == earlier.generation:
-            return Restart(commit.saved)
+            return _beneath(earlier.overwritten, Restart(commit.saved))
     remedy = f"`mlops pull {earlier.id} --list` shows the snapshots that it has."
     raise RunError(f"The chosen snapshot of {earlier.id} is no longer in the store.", remedy)
+
+
+def _beneath(files: Collection[str], source: Restart) -> Restart:
+    """Returns the snapshots without what would replace or delete these files of the code."""
+    if not files:
+        return source
+    own = set(files)
+    folders = {folder for path in own for folder in parents_of(path)}
+
+    def is_in_the_way(path: str, entry: Entry) -> bool:
+        return is_below(path, own) or (path in folders and entry.kind != FOLDER)
+
+    saved = []
+    for copy in source.saved:
+        deleted = tuple(path for path in copy.snapshot.deleted if path not in own and path not in folders)
+        saved.append(replace(copy, snapshot=replace(copy.snapshot.without(is_in_the_way), deleted=deleted)))
+    return source._replace(saved=saved)
 
 
 def restore_run(
@@ -115,7 +132,7 @@ def restore_run(
     saved = sorted(source.saved, key=lambda copy: (not is_own(copy), copy.rank))
     is_inherited = saved[0].artifacts != origin.artifacts
     try:
-        entries = restore(tracking, saved, top, progress, take_local, with_home=origin.kind != "release")
+        entries = restore(tracking, saved, top, progress, take_local, only_project=origin.kind == "release")
     except PackError:
         moment = max(copy.snapshot.time for copy in saved)
         if any(copy.snapshot.time > moment for copy in last_snapshots(tracking, origin.artifacts)):

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import json
-import shutil
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.snapshots.home import HOME, is_result_in_home, place_of
-from mlops_infra.pod.snapshots.packs import digest_of, remove
+from mlops_infra.pod.saving.leftovers import clear_spool
+from mlops_infra.pod.snapshots.home import PROJECT, is_result_in_home, place_of
+from mlops_infra.pod.snapshots.packs import digest_of
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry
 from mlops_infra.pod.snapshots.spool import ORIGIN, SAVED, Spool, read_file, write_file
 
 OFFERS = "reusable-*"
-PROJECT = "work/code"
-"""The project's folder in a spool."""
 
 
 def _mark(entry: Entry) -> str:
@@ -27,6 +25,10 @@ def offer(spool: Spool, name: str, entries: Mapping[str, Entry]) -> None:
     marks = {path: _mark(entry) for path, entry in entries.items() if entry.kind == FILE}
     with suppress(OSError):
         write_file(spool.folder / OFFERS.replace("*", name), json.dumps(marks).encode(), survives_power_cut=False)
+
+
+def offered_paths(folder: Path) -> set[str]:
+    return {str(path) for file in folder.glob(OFFERS) for path in json.loads(read_file(file))}
 
 
 def withdraw_offers(folder: Path) -> None:
@@ -79,8 +81,5 @@ class EarlierFolders:
 
     def delete(self) -> None:
         for place, _ in self._offers:
-            shutil.rmtree(place / PROJECT, ignore_errors=True)
-            for left in place_of(HOME, place / PROJECT).glob("*"):
-                if is_result_in_home(left.name):
-                    with suppress(OSError):
-                        remove(left)
+            with suppress(ValueError):
+                clear_spool(place, lambda name: not (name == Path(PROJECT).name or is_result_in_home(name)))

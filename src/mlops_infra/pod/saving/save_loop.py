@@ -118,7 +118,7 @@ class Saver:
 
     def _is_due(self, seen: Observation) -> bool:
         taken = self._taken
-        if self._draft.postponed and not (self._is_waiting or self._draft.waiting):
+        if self._draft.has_next_portion and not (self._is_waiting or self._draft.waiting):
             return True
         is_same = (seen.changed, seen.deleted, seen.scan.left_out) == (
             taken.changed,
@@ -170,7 +170,7 @@ class Saver:
     def _accept(self, draft: Draft, seen: Observation, *, is_needed: bool = False) -> None:
         results = self.results
         snapshot = results.snapshot_of(draft, seen)
-        if is_needed or snapshot != results.latest or draft.postponed or self._is_waiting:
+        if is_needed or snapshot != results.latest or draft.has_next_portion or self._is_waiting:
             if not is_needed and differ_notably(results.latest.entries, snapshot.entries):
                 self._generation += 1
             results.accept(snapshot, draft.held_back)
@@ -227,7 +227,8 @@ class Saver:
 
 def _ages_of_unfinished(draft: Draft, seen: Observation) -> dict[str, float]:
     """Returns the seconds since the program has begun each path that a draft holds back. An annotation is small."""
-    paths = (draft.held_back - draft.lost.keys() - draft.postponed - draft.locked) & seen.changed.keys()
+    whole = {*draft.lost, *draft.postponed, *draft.locked, *draft.deferred, *draft.skipped}
+    paths = (draft.held_back - whole) & seen.changed.keys()
     while len(paths) > _MOST_SHARED_PATHS and any("/" in path for path in paths):
         paths = {posixpath.dirname(path) or path for path in paths}
     return {path: round(seen.time - seen.began[path], 1) for path in sorted(paths)[:_MOST_SHARED_PATHS]}

@@ -1,27 +1,36 @@
-"""Lists the project's folder and the home folder, without caches, environments and what `.mlopsignore` names."""
+"""Lists the project's folder, the home folder and /tmp, without caches, environments and what is not to be saved."""
 
 from __future__ import annotations
 
 import os
 import stat
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from mlops_infra.pod.snapshots.home import HOME, is_in_home, is_result_in_home, place_of, with_tilde
+from mlops_infra.pod.saving.leftovers import IGNORED, IN_CACHE, MARKS_OF_ENVIRONMENTS, is_large_cache, may_have_results
+from mlops_infra.pod.saving.tmp_paths import TmpPaths, Use
+from mlops_infra.pod.snapshots.home import (
+    HOME,
+    TMP,
+    is_in_tmp,
+    is_outside_project,
+    is_result_in_home,
+    place_of,
+    with_tilde,
+)
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, is_inside
 from mlops_infra.pod.snapshots.spool import pinned_inside
 
 MOST_ENTRIES = 200_000
 """A folder outside `outputs/` with more entries is listed only at the end. Watching it would take a core."""
-IGNORED = ".mlopsignore names it"
 _HIDDEN = "it is a hidden folder"
+_UNNAMED = "it is in /tmp, and neither the command nor --env names it as a result"
 _CACHES = frozenset(
     ("__pycache__", ".ipynb_checkpoints", ".venv", ".git", ".cache", ".mypy_cache", ".pytest_cache", ".ruff_cache")
-) | {".tox", ".nox", ".pixi", "node_modules", HOME}
-_MARKS_OF_ENVIRONMENTS = frozenset(("pyvenv.cfg", "conda-meta"))
-"""Not CACHEDIR.TAG: Hugging Face puts that into any `cache_dir`, beside which people save their models."""
+) | {".tox", ".nox", ".pixi", "node_modules", HOME, TMP}
 _DOWNLOADS = ("models--", "datasets--")
 
 
@@ -48,7 +57,7 @@ class Scan:
 
     versions: dict[str, Version] = field(default_factory=dict)
     left_out: dict[str, str] = field(default_factory=dict)
-    """By path, why it was passed over on purpose. Caches and environments are not listed."""
+    """By path, why it was passed over on purpose. Environments and the caches of tools are not listed."""
     unreadable: dict[str, str] = field(default_factory=dict)
     """By path, the error. Such an entry may well exist."""
     crowded: set[str] = field(default_factory=set)
@@ -72,25 +81,41 @@ class Scanner:
     """A folder that has become a link out of this one is unreadable."""
     has_home: bool = False
     """Whether the folder above `top` is scanned too."""
+    tmp: TmpPaths | None = None
+    """What the run names in /tmp. Without this, /tmp is not scanned."""
     _crowded: set[str] = field(default_factory=set)
     _lists_all: bool = True
 
     def scan(self, *, lists_all: bool = True) -> Scan:
-        """Unless it `lists_all`, it leaves out the folders with more than MOST_ENTRIES."""
+        """Unless it `lists_all`, it leaves out the folders with more than MOST_ENTRIES, and names no leftovers."""
         self._lists_all = lists_all
         found = Scan()
         self._add_folder("", found, followed=(self.top,))
         if self.has_home:
             self._add_home(found)
+        if self.tmp is not None:
+            self._add_tmp(found)
         return found
+
+    def _add_tmp(self, found: Scan) -> None:
+        try:
+            self._add_folder(TMP, found, followed=())
+        except FileNotFoundError:
+            pass
+        except OSError as error:
+            found.left_out[f"{TMP}/*"] = error.strerror or str(error)
+        found.versions[TMP] = _version_of_root(TMP, found)
 
     def _add_home(self, found: Scan) -> None:
         with pinned_inside(self.top.parent, self.confined_to) as itself, os.scandir(itself) as listing:
             children = [child for child in listing if is_result_in_home(child.name)]
             self._add_children(HOME, children, found, followed=())
-        # The folder's own time changes with each hidden file.
-        versions = filter(None, (found.versions.get(f"{HOME}/{child.name}") for child in children))
-        found.versions[HOME] = Version(FOLDER, 0o755, 0, max((one.mtime_ns for one in versions), default=0), 0, 0)
+        found.versions[HOME] = _version_of_root(HOME, found)
+        if self._lists_all:
+            cache = f"{HOME}/.cache"
+            with suppress(OSError), pinned_inside(place_of(cache, self.top), self.confined_to) as itself:
+                large = filter(is_large_cache, itself.iterdir())
+                found.left_out |= {f"{cache}/{path.name}": IN_CACHE for path in large}
 
     def _add_folder(self, folder: str, found: Scan, followed: tuple[Path, ...]) -> bool:
         """Adds what is in a folder. Returns False if the folder is left out."""
@@ -100,9 +125,11 @@ class Scanner:
     def _add_children(
         self, folder: str, children: list[os.DirEntry[str]], found: Scan, followed: tuple[Path, ...]
     ) -> bool:
-        is_exempt = folder in ("", HOME) or is_inside(folder, self.outputs) or is_inside(self.outputs, folder)
+        is_exempt = folder in ("", HOME, TMP) or is_inside(folder, self.outputs) or is_inside(self.outputs, folder)
         may_be_crowded = not is_exempt and not self._lists_all
-        if folder not in ("", HOME, self.outputs) and any(child.name in _MARKS_OF_ENVIRONMENTS for child in children):
+        if folder not in ("", HOME, TMP, self.outputs) and any(
+            child.name in MARKS_OF_ENVIRONMENTS for child in children
+        ):
             return False
         before = len(found.versions)
         for child in children:
@@ -127,15 +154,61 @@ class Scanner:
             status, followed = target.stat(), (*followed, target)
             found.followed[path] = str(target)
         is_folder = stat.S_ISDIR(status.st_mode)
-        if is_folder and child.name in _CACHES:
-            return
         is_exempt = is_inside(path, self.outputs) or is_inside(self.outputs, path)
         if is_folder and not is_exempt and child.name.startswith(_DOWNLOADS):
             return
-        if is_folder and child.name.startswith(".") and is_in_home(path):
-            found.left_out[path] = _HIDDEN
-        elif not is_exempt and self.ignored.matches(with_tilde(path), is_folder=is_folder):
+        if is_folder and child.name in _CACHES:
+            if child.name == ".cache":
+                self._note_leftover(path, child, IN_CACHE, found)
+            return
+        if self.tmp is not None and is_in_tmp(path):
+            self._add_from_tmp(self.tmp, path, child, status, found)
+        else:
+            self._add_entry(path, child, status, found, followed)
+
+    def _add_from_tmp(
+        self, tmp: TmpPaths, path: str, child: os.DirEntry[str], status: os.stat_result, found: Scan
+    ) -> None:
+        inside = path.removeprefix(f"{TMP}/")
+        use = tmp.use_of(inside)
+        if use is Use.RESULT:
+            self._add_entry(path, child, status, found, ())
+        elif stat.S_ISDIR(status.st_mode) and tmp.leads_to_result(inside):
+            before = len(found.versions)
+            self._add_entry(path, child, status, found, ())
+            if len(found.versions) == before + 1:
+                del found.versions[path]  # It has no result yet.
+        elif use is Use.UNKNOWN:
+            self._note_leftover(path, child, _UNNAMED, found)
+
+    def _note_leftover(self, path: str, child: os.DirEntry[str], why: str, found: Scan) -> None:
+        """Notes what is never saved, but may be a result. While the program runs, much of that comes and goes."""
+        if not self._lists_all or self._is_ignored(path, is_folder=child.is_dir(follow_symlinks=False)):
+            return
+        is_saved_through_link = any(map(place_of(path, self.top).is_relative_to, found.followed.values()))
+        with suppress(OSError):
+            if not is_saved_through_link and may_have_results(Path(child.path)):
+                found.left_out[path] = why
+
+    def _is_ignored(self, path: str, *, is_folder: bool) -> bool:
+        if is_inside(path, self.outputs) or is_inside(self.outputs, path):
+            return False
+        return self.ignored.matches(with_tilde(path).removeprefix("/"), is_folder=is_folder)
+
+    def _is_hidden(self, folder: str) -> bool:
+        """Whether a folder outside the project is hidden, although the run does not name it."""
+        if not (is_outside_project(folder) and folder.rpartition("/")[2].startswith(".")):
+            return False
+        return not (self.tmp and is_in_tmp(folder) and self.tmp.leads_to_result(folder.removeprefix(f"{TMP}/")))
+
+    def _add_entry(
+        self, path: str, child: os.DirEntry[str], status: os.stat_result, found: Scan, followed: tuple[Path, ...]
+    ) -> None:
+        is_folder = stat.S_ISDIR(status.st_mode)
+        if self._is_ignored(path, is_folder=is_folder):
             found.left_out[path] = IGNORED
+        elif is_folder and self._is_hidden(path):
+            found.left_out[path] = _HIDDEN
         elif is_folder and path in self._crowded and not self._lists_all:
             found.crowded.add(path)
         elif is_folder:
@@ -157,6 +230,14 @@ class Scanner:
     def _target_of(self, link: str, entry: os.DirEntry[str]) -> str:
         """Returns a link's target. One within the project is made relative, so that it also works after a pull."""
         target = os.readlink(entry)  # noqa: PTH115 - a Path would normalize it
-        if Path(target).is_relative_to(self.top.parent if is_in_home(link) else self.top):
+        root = link.partition("/")[0] if is_outside_project(link) else ""
+        if Path(target).is_relative_to(place_of(root, self.top)):
             return os.path.relpath(target, place_of(link, self.top).parent)
         return target
+
+
+def _version_of_root(root: str, found: Scan) -> Version:
+    """Returns that of HOME or TMP, with the time of its newest entry. Its own changes with each unsaved file."""
+    start = f"{root}/"
+    times = (version.mtime_ns for path, version in found.versions.items() if path.startswith(start))
+    return Version(FOLDER, 0o755, 0, max(times, default=0), 0, 0)

@@ -137,6 +137,9 @@ class Unfinished:
         """Judges a folder without a predecessor. A restart compares the others with theirs."""
         if any(map(self._is_in_series, (folder, *parents_of(folder)))) or is_below(folder, self._declared):
             return False
+        complete = self._seen.complete
+        if is_below(folder, complete) or not complete.isdisjoint(self._below[folder]):
+            return False
         born = self._began(folder)
         is_old = self._seen.time >= born + (_LONGEST_WAIT if _is_numbered(folder) else _TOGETHER)
         if is_old or not self._declared.isdisjoint(self._below[folder]):

@@ -30,7 +30,7 @@ from mlops_infra.pod.snapshots.generations import (
 )
 from mlops_infra.pod.snapshots.history import History, borrowed_name, borrowed_to_bytes
 from mlops_infra.pod.snapshots.packs import PackError, in_parallel
-from mlops_infra.pod.snapshots.snapshot import FormatError, Piece, Snapshot, packs_name
+from mlops_infra.pod.snapshots.snapshot import Entry, FormatError, Piece, Snapshot, packs_name
 from mlops_infra.pod.snapshots.spool import Spool
 
 UNCHECKED_BYTES = 2**20
@@ -84,10 +84,13 @@ class Uploader:
             self._sent.add(digest)
         self._garbage.pop(digest, None)
 
-    def room_for(self, size: int, staying: Mapping[str, int], wanted: Collection[str]) -> Room:
+    def room_for(
+        self, size: int, staying: Mapping[str, int], wanted: Collection[str], *, is_scratch: bool = False
+    ) -> Room:
         """Returns the room for new bytes. If `size` does not fit, the earlier snapshots are deleted first.
 
         `staying` are the packs that the next snapshot has besides, and `wanted` those that must not be deleted.
+        For scratch data, the earlier snapshots go only if all of it fits then.
         """
         if size <= UNCHECKED_BYTES:
             return Room(NO_SAVE_LIMIT, "")
@@ -99,6 +102,8 @@ class Uploader:
             return room
         if room.why == OTHERS_FILL_DISK:
             return room._replace(size=max(room.size, UNCHECKED_BYTES))  # The earlier snapshots are not to blame.
+        if is_scratch and size > room.size + before - sum(staying.values()):
+            return room
         self.tidy(wanted, is_short=True)
         after = sum(self._own_packs().values())
         kept = sum(staying[pack] for pack in staying.keys() & self._own_packs().keys())
@@ -145,6 +150,18 @@ class Uploader:
             wanted = set(wanted) - (self._sent & self._spool.packs().keys())
             self._sent.clear()
         self.tidy(wanted, is_short=True)
+
+    def take_out(self, is_unwanted: Callable[[str, Entry], bool]) -> None:
+        """Stores this copy's lists again without some entries, so that `tidy` can delete their packs."""
+        self.history.list_again()
+        if self.is_superseded():
+            return
+        for generation in generations(self.history.names).get(self._rank, []):
+            snapshot = self.history.part(self._rank, generation).snapshot
+            rest = snapshot.without(is_unwanted)
+            if rest != snapshot and not self._is_kept(self._rank, generation):
+                self.history.store(self._rank, generation, rest)
+                self._uncertain -= snapshot.packs.keys() - rest.packs.keys()
 
     def conclude(self, *, has_succeeded: bool) -> None:
         """Follows the last commit. A run that has succeeded keeps only its last snapshot."""

@@ -12,6 +12,7 @@ from threading import Lock
 from mlops_infra.pod.common.open_files import Access
 from mlops_infra.pod.saving.databases import JOURNALS, database_of, is_database
 from mlops_infra.pod.saving.in_place import InPlace
+from mlops_infra.pod.saving.replaced_folders import ReplacedFolders
 from mlops_infra.pod.saving.scan import Scan, Scanner, Version
 from mlops_infra.pod.snapshots.files import is_cut_short, is_log, lease, open_for_reading
 from mlops_infra.pod.snapshots.home import place_of
@@ -66,6 +67,8 @@ class Observation:
     """The files that are written again and again without a pause."""
     rewritten: frozenset[str] = frozenset()
     """The files that the program has written more than once."""
+    complete: frozenset[str] = frozenset()
+    """The numbered folders that have all files of a predecessor which the program has deleted."""
 
     def stays_open(self, path: str) -> bool:
         """Whether a file is of use while it is open, and so is saved as it is."""
@@ -90,6 +93,7 @@ class Watch:
         """When each file was first seen closed after it had been open, for as long as that proves nothing."""
         self._open_at_signal: dict[str, Version] = {}
         self._streaks: dict[str, int] = {}
+        self._replaced = ReplacedFolders()
         self._in_place = InPlace(accesses)
         self._was_in_place: dict[str, float] = {}
         """When each file was last seen changed in place, while the program's death may be what has closed it."""
@@ -197,6 +201,7 @@ class Watch:
             databases=frozenset(databases),
             restless=frozenset(path for path, count in self._streaks.items() if count >= _RESTLESS),
             rewritten=frozenset(rewritten),
+            complete=self._replaced.complete_among(changed),
         )
         return self._previous
 

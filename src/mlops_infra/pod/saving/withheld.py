@@ -1,4 +1,4 @@
-"""Finds the files of the home folder that are not saved, because they hold a key or a secret of the run."""
+"""Finds the scratch data and the home files that are not saved, because they hold a key or a secret of the run."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import BinaryIO, NamedTuple
 
 from mlops_infra.pod.common.masking import secrets_among
+from mlops_infra.pod.contract.credentials import GUESSED_TAG, has_secret_value
 from mlops_infra.pod.contract.model_sources import names_in
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.run_login import PASSWORD, SECRET_KEY
@@ -66,12 +67,20 @@ def secret_values(recipe: Recipe, variables: Mapping[str, str]) -> dict[str, byt
 
 
 def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:
+    """Returns those of the secrets that withhold a file: the declared ones, and the guessed ones that look like it."""
+    guessed = {*_credentials(recipe), *recipe.tags.get(GUESSED_TAG, "").split(",")}
     found = []
     for name, value in secret_values(recipe, variables).items():
+        if name in guessed and not has_secret_value(name, os.fsdecode(value)):
+            continue
         # A longer start makes the search faster, and gives more of the value away.
         start = value[: min(len(value) // 3, _LONGEST_START)]
         found.append(Fingerprint(name, start.hex(), len(value), digest_of(value)))
     return found
+
+
+def name_of_secret_in(content: bytes, secrets: Sequence[Fingerprint]) -> str:
+    return next((secret.name for secret in secrets if secret.is_in(content)), "")
 
 
 def why_withheld(path: str, file: BinaryIO, part: range, secrets: Sequence[Fingerprint]) -> str:
@@ -82,9 +91,8 @@ def why_withheld(path: str, file: BinaryIO, part: range, secrets: Sequence[Finge
     for position in part[::_READ_AT_ONCE]:
         start = max(position - overlap, 0)
         content = os.pread(file.fileno(), position + _READ_AT_ONCE - start, start)
-        for secret in secrets:
-            if secret.is_in(content):
-                return f"it has the value of {secret.name}"
+        if name := name_of_secret_in(content, secrets):
+            return f"it has the value of {name}"
         if has_secret_text(content):
             return "it has a private key or a login"
     return ""

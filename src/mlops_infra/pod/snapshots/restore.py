@@ -8,7 +8,7 @@ import mmap
 import os
 import posixpath
 import tarfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -17,7 +17,7 @@ from typing import BinaryIO, cast
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots.history import Saved
-from mlops_infra.pod.snapshots.home import HOME, is_in_home, place_of
+from mlops_infra.pod.snapshots.home import HOME, TMP, is_outside_project, place_of
 from mlops_infra.pod.snapshots.packs import (
     Packer,
     PackError,
@@ -93,31 +93,32 @@ def restore(
     progress: Progress | None = None,
     take_local: TakeLocal | None = None,
     *,
-    with_home: bool = True,
+    only_project: bool = False,
 ) -> dict[str, Stored]:
-    """Lays snapshots over the code, and over the home folder above it. Where they disagree, the first one counts.
+    """Lays snapshots over the code, the home folder and /tmp. Where they disagree, the first one counts.
 
     Returns the restored entries, each with the position of its snapshot in `saved`.
     """
     merged: dict[str, Stored] = {}
     for position, copy in enumerate(saved):
         for path, entry in sorted(copy.snapshot.entries.items()):
-            is_wanted = not entry.is_partial and (with_home or not is_in_home(path))
+            is_wanted = not entry.is_partial and not (only_project and is_outside_project(path))
             if is_wanted and path not in merged and not collides(path, entry, merged):
                 merged[path] = Stored(position, entry)
         for path in copy.snapshot.deleted:
-            if path != HOME and not any(place_of(parent, top).is_symlink() for parent in parents_of(path)):
+            if path not in (HOME, TMP) and not any(place_of(parent, top).is_symlink() for parent in parents_of(path)):
                 with suppress(NotADirectoryError):
                     remove(place_of(path, top))
-    entries = {path: stored.entry for path, stored in merged.items() if not is_in_home(path)}
+    entries = {path: stored.entry for path, stored in merged.items() if not is_outside_project(path)}
     fetch_entries(tracking, entries, saved, top, progress, take_local=take_local)
-    start = f"{HOME}/"
-    if in_home := {path[len(start) :]: stored.entry for path, stored in merged.items() if path.startswith(start)}:
+    for root in (HOME, TMP):
+        start = f"{root}/"
 
-        def take_into_home(path: str, entry: Entry) -> bool:
+        def take_below(path: str, entry: Entry, start: str = start) -> bool:
             return take_local is not None and take_local(start + path, entry)
 
-        fetch_entries(tracking, in_home, saved, top.parent, progress, take_local=take_into_home)
+        if below := {path[len(start) :]: stored.entry for path, stored in merged.items() if path.startswith(start)}:
+            fetch_entries(tracking, below, saved, place_of(root, top), progress, take_local=take_below)
     return merged
 
 
@@ -129,10 +130,12 @@ def fetch_plain_files(tracking: Tracking, artifacts: str, top: Path) -> list[str
     return names
 
 
-def fetch_code(tracking: Tracking, code: str, top: Path, cache: Path | None = None) -> None:
+def fetch_code(
+    tracking: Tracking, code: str, top: Path, cache: Path | None = None, *, only: Container[str] | None = None
+) -> None:
     """Writes stored code into a folder. Raises FormatError unless it has the digest that is in its path.
 
-    `cache` is a folder that keeps packs for the next time.
+    `cache` is a folder that keeps packs for the next time. With `only`, it may leave out all other files.
     """
     folder, name = posixpath.split(code)
     if not name.endswith(LIST_SUFFIX):
@@ -150,7 +153,10 @@ def fetch_code(tracking: Tracking, code: str, top: Path, cache: Path | None = No
 
     digest = name.removesuffix(LIST_SUFFIX)
     listed = _from_cache(cache, digest) or download(digest, LIST_SUFFIX)
-    write_entries(Snapshot.from_bytes(bytes(listed)).entries, top, read_pack)
+    entries = Snapshot.from_bytes(bytes(listed)).entries
+    if only is not None:
+        entries = {path: entry for path, entry in entries.items() if path in only}
+    write_entries(entries, top, read_pack)
 
 
 def _fetch_code_archive(tracking: Tracking, code: str, top: Path) -> None:

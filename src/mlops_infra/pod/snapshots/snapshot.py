@@ -15,11 +15,11 @@ import json
 import posixpath
 import re
 import zlib
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from mlops_infra.pod.snapshots.home import HOME, is_in_home
+from mlops_infra.pod.snapshots.home import HOME, TMP
 
 FORMAT = 1
 SNAPSHOTS = "snapshots"
@@ -30,10 +30,11 @@ PACK_SIZE = 16 * 2**20
 FILE, FOLDER, LINK = "file", "folder", "link"
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _LARGEST_LIST, _LONGEST_PATH = 2**29, 8192
-_LATER_FIELDS = ("in_place", "began")
+_LATER_FIELDS = ("in_place", "began", "leftovers")
 """They are in a second member of the gzip file. Readers of the first member refuse unknown fields there."""
 _ELSEWHERE = "project-files"
-_SHOWN_HOME = "home-files"
+SHOWN_AS = {HOME: "home-files", TMP: "tmp-files"}
+"""The folders into which `mlops pull` puts the files from outside the project."""
 _ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 
 
@@ -73,7 +74,7 @@ class Stored(NamedTuple):
 
 @dataclass(frozen=True)
 class Snapshot:
-    """The list of a folder at one moment. Paths are relative to the top of the project, or begin with HOME."""
+    """The list of a folder at one moment. Paths are relative to the top of the project, or begin with HOME or TMP."""
 
     entries: dict[str, Entry] = field(default_factory=dict)
     packs: dict[str, int] = field(default_factory=dict)
@@ -95,6 +96,14 @@ class Snapshot:
     """The files that the program was changing in place at its end. Only the copies of a distributed run note them."""
     began: dict[str, float] = field(default_factory=dict)
     """When such a copy had begun each path that it has set aside."""
+    leftovers: dict[str, list[str]] = field(default_factory=dict)
+    """By `NODE/POD`, the first paths that this pod or an earlier one of its rank has left unsaved on its node."""
+
+    def without(self, is_unwanted: Callable[[str, Entry], bool]) -> Snapshot:
+        """Returns it without some entries, and without the packs that only those use."""
+        entries = {path: entry for path, entry in self.entries.items() if not is_unwanted(path, entry)}
+        packs = {piece.pack: self.packs[piece.pack] for entry in entries.values() for piece in entry.pieces}
+        return replace(self, entries=entries, packs=packs)
 
     def to_bytes(self) -> bytes:
         """Returns the stored list. The same snapshot always gives the same bytes."""
@@ -131,6 +140,8 @@ class Snapshot:
     def _check(self) -> None:
         if any(not isinstance(value, type(getattr(Snapshot(), name))) for name, value in vars(self).items()):
             raise ValueError("a field has the wrong type")
+        if not all(isinstance(path, str) for paths in self.leftovers.values() for path in paths):
+            raise ValueError("a leftover has no path")
         if not all(map(_DIGEST.fullmatch, self.packs)):
             raise ValueError("a pack has no digest as its name")
         for path in (*self.entries, *self.deleted):
@@ -216,11 +227,10 @@ def _is_same(first: Entry, second: Entry) -> bool:
     return (first.kind, first.pieces, first.target) == (second.kind, second.pieces, second.target)
 
 
-def shown_home(snapshot: Snapshot) -> str:
-    """Returns the folder in which `shown` has the files of the home folder; nothing if there are none."""
-    if HOME not in snapshot.entries:
-        return ""
-    return _free_name(_SHOWN_HOME, _names_in_outputs(snapshot))
+def shown_outside(snapshot: Snapshot) -> dict[str, str]:
+    """Returns the folders in which `shown` has the files of HOME and of TMP, if there are any."""
+    present = [root for root in SHOWN_AS if root in snapshot.entries]
+    return {root: _free_name(SHOWN_AS[root], _names_in_outputs(snapshot)) for root in present}
 
 
 def _names_in_outputs(snapshot: Snapshot) -> set[str]:
@@ -239,12 +249,13 @@ def _shown_entries(snapshot: Snapshot) -> dict[str, Entry]:
     start = f"{snapshot.outputs}/"
     taken = _names_in_outputs(snapshot)
     elsewhere = _free_name(_ELSEWHERE, taken)
-    home = shown_home(snapshot)
-    taken |= {elsewhere, home}
+    outside = shown_outside(snapshot)
+    taken |= {elsewhere, *outside.values()}
 
     def name_of(path: str) -> str:
-        if home and is_in_home(path):
-            return home + path[len(HOME) :]
+        top, slash, rest = path.partition("/")
+        if top in outside:
+            return outside[top] + slash + rest
         if snapshot.outputs == ".":
             return path
         if is_inside(path, snapshot.outputs):

@@ -12,7 +12,8 @@ It outlasts its pod. The pod holds a lock on it, and the node keeper saves what 
     stop           a mark: the node keeper stops the program, because it fills the disk
     lost           the files that are missing in the stored last snapshot
     saved          a mark: nothing is left to store
-    reusable-*     lists of stored files that the run's next pod can take from work/
+    reusable-*     lists of stored files that the run's next pod can take from work/ and tmp/
+    leftovers      the list of unsaved paths that stay in work/ and tmp/ until the room is needed
 
 A stored spool may have no proof, and may have only the files up to `end`.
 """

@@ -14,9 +14,9 @@ from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.environment import WORK
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.reserves import Reserves
+from mlops_infra.pod.snapshots.home import INSTALLERS
 
 _LARGE = 10 * 2**20
-_OF_INSTALLERS = ("pip", "uv", "pypoetry", "pdm", "conda", "rattler", "pre-commit")
 
 
 def _used_by(paths: Iterable[Path]) -> int:
@@ -54,7 +54,7 @@ class HomeCache:
         self._named: set[Path] = set()
 
     def name_large_files(self) -> None:
-        cached = [path for path in sorted(WORK.glob(".cache/*")) if path.name not in _OF_INSTALLERS]
+        cached = [path for path in sorted(WORK.glob(".cache/*")) if path.name not in INSTALLERS]
         if paths := _large(path for path in cached if path not in self._named):
             names = some_of(f"~/{path.relative_to(WORK)}" for path in paths)
             self._say(

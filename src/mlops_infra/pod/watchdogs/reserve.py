@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra.common.sizes import size_text
-from mlops_infra.pod.node_cache.guarded_walk import TO_READ, entered, walk
+from mlops_infra.pod.node_cache.guarded_walk import size_of
 from mlops_infra.pod.node_cache.prepared import PREPARED
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.snapshots.spool import ENDING, SAVED, STOP, pinned
@@ -53,7 +53,7 @@ class ReserveWatch:
         if not self._roots:
             return
         places = [place for root in self._roots.values() for place in root.iterdir() if place.name != PREPARED]
-        self._sizes = {place: _size_of(place) for place in places if not (place / SAVED).exists()}
+        self._sizes = {place: size_of(place) for place in places if not (place / SAVED).exists()}
         disk = self._disk()
         self._free = disk.free
         if disk.room_for_runs >= 0:
@@ -99,8 +99,3 @@ class ReserveWatch:
 
 def _of_running(growth: Mapping[Path, int]) -> dict[Path, int]:
     return {place: size for place, size in growth.items() if not any((place / end).exists() for end in (ENDING, STOP))}
-
-
-def _size_of(place: Path) -> int:
-    with entered(place.parent, (), TO_READ) as root:
-        return sum(found.status.st_blocks * 512 for found in walk(root, place.name, 0, []))

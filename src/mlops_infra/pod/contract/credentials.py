@@ -1,0 +1,31 @@
+"""Guesses whether a variable holds a credential.
+
+A name is enough to mask the value in logs and to keep it out of a stored recipe. Only the value can withhold a file.
+"""
+
+from __future__ import annotations
+
+import re
+
+from mlops_infra.pod.contract.secret_files import NAME_OF_A_CREDENTIAL
+
+GUESSED_TAG = "mlops.guessed_secrets"
+"""The tag of a run with those names of its `--env-file` that are secrets only by their name, with commas between."""
+_LOGIN_IN_A_VALUE = re.compile(r"(?i)://[^/\s]*@|(password|pwd|token|key|sig)=")
+_RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)[a-z\d]{20}")
+_SHORT_RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)(?=\d*[a-z])[a-z\d]{12}|[a-z\d]{32}")
+"""What a value needs if its name is that of a credential. Settings such as `val_top5_acc` have shorter words."""
+_NAME_OF_A_DIGEST = re.compile(r"(?i)REVISION|COMMIT|SHA|HASH|DIGEST")
+
+
+def is_credential(name: str, value: str) -> bool:
+    return bool(NAME_OF_A_CREDENTIAL.search(name)) or has_secret_value(name, value)
+
+
+def has_secret_value(name: str, value: str) -> bool:
+    """Whether the value itself looks like a token or has a login. `METRIC_KEY=val_loss` has only the name of one."""
+    if _LOGIN_IN_A_VALUE.search(value):
+        return True
+    if NAME_OF_A_CREDENTIAL.search(name) and _SHORT_RANDOM_VALUE.search(value):
+        return True
+    return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)

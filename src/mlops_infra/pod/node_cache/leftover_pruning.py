@@ -1,0 +1,69 @@
+"""Deletes the folders of saved pods that stay only for their leftovers, the oldest first, when the room is needed."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+
+from mlops_infra.pod.node_cache.guarded_walk import TO_READ, entered, erase, size_of
+from mlops_infra.pod.node_cache.pruning import Disk
+from mlops_infra.pod.snapshots.home import LEFTOVERS
+from mlops_infra.pod.snapshots.spool import SAVED, Spool
+
+_PROTECTED_SECONDS = 86400
+"""For this long, leftovers go only if the disk itself needs their room."""
+
+
+def prune_leftovers(runs: Path, limit: int) -> list[str]:
+    """Keeps those in a namespace's folder `runs` within `limit` bytes. Returns the pods whose folders it has deleted.
+
+    Without a limit they would take the room that an object store on the same disk counts as free.
+    """
+    times = _times_of_spools([runs])
+    sizes = {place: size_of(place) for place in times}
+    total = sum(sizes.values())
+    deleted = []
+    for place, moment in times.items():
+        if total > limit and time.time() > moment + _PROTECTED_SECONDS and _delete(place) is not None:
+            total -= sizes[place]
+            deleted.append(place.name)
+    return deleted
+
+
+def free_room(roots: Iterable[Path], wanted: int = 0) -> list[str]:
+    """Frees `wanted` bytes, and inodes if their disk lacks them. Returns the pods whose folders it has deleted."""
+    deleted = []
+    for place in _times_of_spools(roots):
+        if wanted <= 0 and not Disk.of(place.parent).lacks_inodes:
+            break
+        # Counted, and not asked again: XFS and Btrfs report freed space late.
+        if (freed := _delete(place)) is not None:
+            wanted -= freed
+            deleted.append(place.name)
+    return deleted
+
+
+def size_of_leftovers(runs: Path) -> int:
+    return sum(map(size_of, _times_of_spools([runs])))
+
+
+def _times_of_spools(roots: Iterable[Path]) -> dict[Path, float]:
+    """Returns when each saved spool has got its leftovers, the oldest first."""
+    times = {}
+    for root in roots:
+        for file in root.glob(f"*/{LEFTOVERS}"):
+            with suppress(OSError):
+                if not file.parent.is_symlink() and file.with_name(SAVED).exists():
+                    times[file.parent] = file.lstat().st_mtime
+    return dict(sorted(times.items(), key=lambda item: item[1]))
+
+
+def _delete(place: Path) -> int | None:
+    """Returns the freed bytes, or None if another process has the spool, as `mlops pull --unsaved` does."""
+    try:
+        with closing(Spool(place)), entered(place.parent, (), TO_READ) as root:
+            return erase(root, place.name, [])
+    except (OSError, ValueError, LookupError, TypeError):
+        return None
