@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from earlier_release import earlier_release
 from platform_lab import wait_for
-from run_programs import cue, started
+from run_programs import CUE_IS_GIVEN, cue, started
 from workbench_site import Member
 
 from mlops_infra.pod.common.direct_transfers import UPLOAD_ROUTE
@@ -69,7 +69,7 @@ def fetched(member, id_, *options):
 
 
 def test_an_earlier_snapshot_is_chosen_and_release_0_5_gets_the_newest(ada, with_release):
-    script = "echo 1 >outputs/step; seq 300000; echo ready; until [ -e /tmp/go ]; do sleep 1; done"
+    script = f"echo 1 >outputs/step; seq 300000; echo ready; until {CUE_IS_GIVEN}; do sleep 1; done"
     id_ = started(ada, *SHELL, f"{script}; echo 2 >outputs/step; exit 3")
     wait_for(lambda: ada.json("pull", id_, "--list")["files"], 120, 3)
     assert ada("logs", id_, "--tail=2").stdout == "300000\nready\n"
