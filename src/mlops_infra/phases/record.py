@@ -34,7 +34,7 @@ CONFIG_COPY = f"{DIRECTORY}/cluster.yaml"
 VALUES_COPY = f"{DIRECTORY}/applied-values.json"
 """The values of the keys whose defaults can change. The files are written in the order of their names, so this one
 is there before cluster.yaml, as migrations/unrecorded_values.py requires."""
-FORMAT = 4
+FORMAT = 5
 """The format of all that this release writes to a platform. Raise it when the `up` of the last release would undo
 something, because a tool refuses to change a platform with a higher one."""
 GUARD_NAMESPACE = "needs-mlops-infra-0-4-or-later"
