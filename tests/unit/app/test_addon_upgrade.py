@@ -133,7 +133,7 @@ def test_a_single_instance_of_the_database_is_not_warned_of_failovers(config):
 
 
 def test_the_plan_names_the_restart_of_the_database(config, make_world):
-    text = ML + "versions: {kubernetes: 1.36.7}\n"
+    text = ML + "versions: {kubernetes: 1.36.7}\nbackup: {nowhere: true}\n"
     config.write_text(text)
     world = make_world(text)
     world.api.update(api("1.36.7", **RUNNING))

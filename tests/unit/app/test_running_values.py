@@ -2,6 +2,7 @@
 
 import json
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 import test_team
@@ -62,7 +63,9 @@ def trusting(desk):
 def built_by_release_0_5(hosts, text=CONFIG):
     """Returns its workstation."""
     desk = hosts.desk("ada", text)
-    desk.up()
+    # That release needed no decision about backups.
+    with mock.patch("mlops_infra.app.site.truth.backup_decision_findings", return_value=()):
+        desk.up()
     for name in MASTERS:
         del hosts.hosts[name].files[VALUES_COPY]
     desk.site.values.unlink()

@@ -29,7 +29,7 @@ def notes(why, now, node="w1"):
 @pytest.fixture
 def world(tmp_path, monkeypatch):
     more = "ingress: {domain: ml.example.org}\nml: {tracking: true}\nworkbench: {enabled: true}\n"
-    return World(tmp_path, monkeypatch, CONFIG + more)
+    return World(tmp_path, monkeypatch, CONFIG + more + "backup: {nowhere: true}\n")
 
 
 def leave_files(world, why=QUOTA_IS_USED_UP, node="w1"):

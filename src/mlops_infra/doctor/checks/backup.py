@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from itertools import chain
 
 from mlops_infra.common.durations import age_text
 from mlops_infra.core import Command
@@ -12,7 +13,7 @@ from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.evidence.objects import volume_nodes
 from mlops_infra.doctor.probes import OBJECTS, control_plane_of_masters
 from mlops_infra.doctor.view import KnownBackup, View
-from mlops_infra.model.checks.ml import ml_backup_gap
+from mlops_infra.model.checks.ml import check_stores_are_saved, check_stores_are_scheduled
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT
@@ -113,7 +114,7 @@ def _scheduled(view: View, last: KnownBackup | None, *, old: bool) -> Verdict:
 def _destination(view: View, _: str) -> Verdict:
     """Do the nightly backups have the data of the ML stores? They need a destination in `backup.copies`, the schedule,
     and backups of local-path volumes. `backup.nowhere: true` declares that this data needs no backup."""
-    gap = ml_backup_gap(view.cluster)
+    gap = next(chain(check_stores_are_saved(view.cluster), check_stores_are_scheduled(view.cluster)), None)
     if gap is None:
         return OK
     if not _any_master_responded(view):

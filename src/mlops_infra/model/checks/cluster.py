@@ -17,7 +17,7 @@ from mlops_infra.model.checks.folders import check_folders
 from mlops_infra.model.checks.gpu import check_gpus
 from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.model.checks.kubelet import check_kubelet
-from mlops_infra.model.checks.ml import check_ml
+from mlops_infra.model.checks.ml import check_ml, check_stores_are_scheduled
 from mlops_infra.model.checks.programs import check_programs
 from mlops_infra.model.checks.teams import check_teams
 from mlops_infra.model.checks.text import check_characters
@@ -236,11 +236,12 @@ def check_mirrors(cluster: Cluster) -> Iterator[ConfigFinding]:
 
 
 def check_backup(cluster: Cluster) -> Iterator[ConfigFinding]:
-    """Scheduled backups need a copy outside the masters, and `keep_days` needs one meaning."""
+    """Scheduled backups need a copy outside the masters, ML data needs a schedule, and `keep_days` one meaning."""
     if cluster.backup.is_age_undecided:
         message = "`backup.keep_days` removes no old bundles; in the first release it did"
         hint = "set `backup.remove_by_age` to `true` or `false`, or answer in `mlops-infra backup prune`"
         yield ConfigFinding(("backup", "keep_days"), message, hint, warning=True)
+    yield from check_stores_are_scheduled(cluster)
     saves_nightly = cluster.backup.saves_volumes and cluster.backup.schedule.enabled and cluster.storage.is_ours
     if cluster.backup.nowhere and saves_nightly:
         message = "`backup.nowhere` is set, but backups go to `backup.copies`"

@@ -16,7 +16,14 @@ from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
 from mlops_infra.model.sections.units import seconds_of
 
-__all__ = ["BUCKET", "check_ml", "check_store", "ml_backup_gap", "outdated_store"]
+__all__ = [
+    "BUCKET",
+    "check_ml",
+    "check_store",
+    "check_stores_are_saved",
+    "check_stores_are_scheduled",
+    "outdated_store",
+]
 
 BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 """The rules of Amazon S3, which Garage follows. Buckets of a site's own store may be older than these."""
@@ -94,18 +101,23 @@ def outdated_store(cluster: Cluster) -> str:
     return "the object store has one copy, although there are nodes for three" if is_alone else ""
 
 
-def ml_backup_gap(cluster: Cluster) -> ConfigFinding | None:
-    """The warning that no nightly backup has the data of the ML stores, unless cluster.yaml declares that."""
-    if not cluster.ml.has_own_stores or cluster.backup.nowhere:
-        return None
-    message = f"{cluster.unsaved_ml_data} are in no backup"
-    if hint := _missing_for_backups(cluster):
-        return ConfigFinding(("ml", "tracking" if cluster.ml.tracking else "registry"), message, hint, warning=True)
-    if not cluster.backup.schedule.enabled:
-        message += ", unless somebody runs `mlops-infra backup volumes`"
+def check_stores_are_saved(cluster: Cluster) -> Iterator[ConfigFinding]:
+    """Warns if the data of the ML stores cannot be backed up, unless cluster.yaml declares that it needs no backup."""
+    if _wants_backups(cluster) and (hint := _missing_for_backups(cluster)):
+        keys = ("ml", "tracking" if cluster.ml.tracking else "registry")
+        yield ConfigFinding(keys, f"{cluster.unsaved_ml_data} are in no backup", hint, warning=True)
+
+
+def check_stores_are_scheduled(cluster: Cluster) -> Iterator[ConfigFinding]:
+    """Warns if that data can be backed up, but no timer does so."""
+    if _wants_backups(cluster) and not _missing_for_backups(cluster) and not cluster.backup.schedule.enabled:
+        message = f"{cluster.unsaved_ml_data} are in no backup, unless somebody runs `mlops-infra backup volumes`"
         hint = "set `backup.schedule.enabled: true`, then run `mlops-infra up`"
-        return ConfigFinding(("backup", "schedule", "enabled"), message, hint, warning=True)
-    return None
+        yield ConfigFinding(("backup", "schedule", "enabled"), message, hint, warning=True)
+
+
+def _wants_backups(cluster: Cluster) -> bool:
+    return cluster.ml.has_own_stores and not cluster.backup.nowhere
 
 
 def _missing_for_backups(cluster: Cluster) -> str:
@@ -140,8 +152,7 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     elif nodes == 2:
         message = "only two of three instances of the ML stores can run: they take no writes while a node is out"
         yield ConfigFinding(("ml", "replicas"), message, "add a worker", warning=True)
-    if gap := ml_backup_gap(cluster):
-        yield gap
+    yield from check_stores_are_saved(cluster)
     operator = cluster.versions.cloudnative_pg
     supported = traits("cloudnative_pg", operator).get("kubernetes_minors")
     if ml.has_database and supported and minor_of(cluster.versions.kubernetes) not in supported:
