@@ -432,7 +432,7 @@ def test_a_removal_succeeds_only_with_all_data_elsewhere_and_a_second_run_finish
 
 
 def test_the_loss_of_another_volume_does_not_cover_the_only_copy_of_ml_data(make_site):
-    site = make_site(THREE + ML, {METRICS: "w3", COPY: "w3"})
+    site = make_site(THREE + ML + "backup: {nowhere: true}\n", {METRICS: "w3", COPY: "w3"})
     site.has_last_copy = True
     with pytest.raises(InfraError, match="still has data") as refused:
         remove(site, Allowed(volumes=True))
