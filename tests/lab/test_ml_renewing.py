@@ -1,7 +1,7 @@
-"""`mlops renew`, for the endpoints and schedules that the clients of earlier releases have made."""
+"""`mlops renew`, for the endpoints and schedules that the client of the last release has made."""
 
 import pytest
-from test_ml_transfers import RELEASES, with_release  # noqa: F401
+from test_ml_transfers import with_release  # noqa: F401
 from workbench_site import ONE_REPLICA
 
 pytestmark = [
@@ -27,9 +27,8 @@ def lab(one_node):
     return one_node
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_an_endpoint_keeps_its_code_its_secret_its_key_and_the_way_back(lab, ada, with_release, release):  # noqa: F811
-    earlier = with_release(release)
+def test_an_endpoint_keeps_its_code_its_secret_its_key_and_the_way_back(lab, ada, with_release):  # noqa: F811
+    earlier = with_release("0.6")
     try:
         for version in ("one", "two"):
             ada.write("version", version)
@@ -51,7 +50,7 @@ def test_a_schedule_keeps_its_code_and_its_secret(ada, with_release):  # noqa: F
     ada.write("version", "one")
     words = ("--every=0 3 29 2 *", "--name=nightly", "--cpus=0.1", "--secret=TOKEN")
     try:
-        with_release("0.4")("run", *words, "--", "sh", "-c", 'test -n "$TOKEN" && echo "it is $(cat version)"')
+        with_release("0.6")("run", *words, "--", "sh", "-c", 'test -n "$TOKEN" && echo "it is $(cat version)"')
         ada.write("version", "not scheduled")
         assert ada.json("renew", "nightly") == {"nightly": "renewed"}
         assert "it is one" in ada("schedule", "nightly", "--now").stdout

@@ -29,7 +29,7 @@ pytestmark = [
     pytest.mark.independent,
 ]
 
-_COMMITS = {"0.5": "2ac697d4"}
+_COMMITS = {"0.5": "2ac697d4", "0.6": "9b488275"}
 SHELL = ("--cpus=0.1", "sh", "-ec")
 CURL = 'curl -sS --cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
 MODEL = "cd outputs; head -c {} /dev/urandom >model; sha256sum model >sums"
