@@ -170,6 +170,13 @@ def test_the_sites_settings_of_nginx_stay_when_the_protocol_comes_and_goes(conte
     assert applied_entries(nginx_change(ONE_SERVER | DECLINED, context, switched_off)) is None
 
 
+def test_a_config_map_that_cannot_be_read_is_not_written(context):
+    objects, *_ = ADDON.resources(platform(ONE_SERVER | NGINX), context)
+    change = objects.diff(Facts(dict.fromkeys(objects.probes() - {INGRESS_CONFIG}, ABSENT)))
+    assert applied_entries(change) is None and "could not be read" in change.reason
+    assert applied_entries(objects.diff(Facts({}))), "there is no cluster yet"
+
+
 def test_our_entries_leave_with_the_protocol(context):
     ours = nginx_settings(platform(ONE_SERVER | NGINX))
     assert applied_entries(nginx_change(ONE_SERVER | DECLINED, context, ours)) == {"allow-snippet-annotations": "false"}

@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.addons.ingress.client_address import is_ours, merged_settings
 from mlops_infra.addons.ingress.nginx import ACCESS_LOG, INGRESS_CONFIG
-from mlops_infra.core import Change, Facts
+from mlops_infra.core import Absent, Change, Facts, Kind, Shell
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_leaves import differences
 from mlops_infra.resources.api_objects import probe_of
@@ -39,6 +39,12 @@ class ObjectsWithSiteSettings(ApiObjects):
     owns_data: bool = False
 
     def diff(self, facts: Facts) -> Change | None:
+        answered = {probe for probe in self.probes() if isinstance(facts.answer(probe), Mapping | Absent)}
+        # Without any answer there is no cluster yet.
+        if answered and INGRESS_CONFIG not in answered:
+            reason = "its ConfigMap could not be read"
+            script = f"echo '{reason}, and may have settings of the site: run mlops-infra up again'\nexit 1\n"
+            return Change(self.id, self.title, Kind.UPDATE, reason, (Shell(self.title, script),))
         found = facts.value(INGRESS_CONFIG) or {}
         manifests = tuple(_with_site_settings(one, found.get("data") or {}) for one in self.manifests)
         return ApiObjects.diff(replace(self, manifests=manifests, compare=_differences), facts)
