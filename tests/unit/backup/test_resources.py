@@ -29,6 +29,8 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import RECIPIENT
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
+from mlops_infra.pod.contract import keys
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.facts import scripted
 from mlops_infra.transport.errors import TimedOut
@@ -200,6 +202,26 @@ def test_no_grant_is_put_back_that_is_or_may_be_revoked(context, api, monkeypatc
     done = change.apply(platform, SimpleNamespace(note=str), change.plan(platform))
     assert sorted(name for _, names in api.written for name in names) == sorted(created)
     assert [difference.kept.reference.name for difference in done.left] == left
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_no_withdrawn_key_of_an_endpoint_is_put_back(context, api, monkeypatch, is_deleted):
+    about = meta("serve-wine", "shop", labels={ENDPOINT: "wine"})
+    secret = {"metadata": about, "data": {"KEY": "ZA==", "key.app": "YQ==", "key.leaver": "bA=="}}
+    api.items("Secret").append(secret)
+    file = save(context, api.transport()).path
+    withdrawn = [keys.key_id("ZA=="), keys.key_id("bA==")]
+    secret["data"] = {"KEY": "bmV3", "key.app": "YQ==", "key.later": "eg=="}
+    about["annotations"] = {keys.WITHDRAWN: " ".join(withdrawn)}
+    if is_deleted:
+        api.items("Secret").remove(secret)
+    monkeypatch.setattr(putting_back, "read_revocations", lambda _: (frozenset(withdrawn if is_deleted else ()), ()))
+    platform = SimpleNamespace(context=context, transport=api.transport())
+    (difference,) = PutBack(str(file), Selection()).plan(platform).differences
+    data = difference.kept.content["data"]
+    assert data.keys() == {"KEY", "key.app"} and data["KEY"] != "ZA=="
+    assert is_deleted or data["KEY"] == "bmV3"
+    assert is_deleted or difference.kept.content["metadata"]["annotations"] == about["annotations"]
 
 
 def test_missing_objects_are_created_and_different_ones_replaced(context: SiteContext, api: Api) -> None:

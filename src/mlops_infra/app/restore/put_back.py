@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+import base64
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.app.access.listing import LABEL, LOGINS
@@ -15,6 +16,8 @@ from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import ExitCode, UsageError
 from mlops_infra.kube.objects import Object
+from mlops_infra.pod.contract import keys as endpoint_keys
+from mlops_infra.pod.contract.endpoints import ENDPOINT
 
 __all__ = ["ObjectChanges", "PutBack", "PutBackResult"]
 
@@ -63,9 +66,11 @@ class PutBack(PlatformChange[ObjectChanges, PutBackResult]):
             raise UsageError(
                 f"no object in {path} matches", remedy="`mlops-infra backup put-back --all` shows all that differs."
             )
-        revoked, silent = read_revocations(platform) if any(map(_grants_of, chosen)) else (frozenset(), ())
+        needs_notes = any(_grants_of(one) or _has_endpoint_keys(one) for one in chosen)
+        revoked, silent = read_revocations(platform) if needs_notes else (frozenset(), ())
         chosen = [saved_object for saved_object in chosen if not _grants_of(saved_object) & revoked]
         present = fetch(context, platform.transport)[2].objects
+        chosen = [_without_withdrawn_keys(one, present, revoked) for one in chosen]
         found = differences([one for one in chosen if not (silent and _grants_of(one))], present)
         withheld = differences([one for one in chosen if silent and _grants_of(one)], present)
         return ObjectChanges(tuple(found), len(chosen), tuple(withheld), silent)
@@ -89,3 +94,28 @@ def _grants_of(saved: SavedObject) -> set[str]:
     """Returns the id of the grant to which a binding or a login belongs; nothing for other objects."""
     labels = Object(saved.content).labels
     return {labels[name] for name in (LABEL, *(addon.login_label for addon in LOGINS)) if name in labels}
+
+
+def _has_endpoint_keys(saved: SavedObject) -> bool:
+    reference = saved.reference
+    return (
+        reference.kind == "Secret" and reference.name.startswith("serve-") and ENDPOINT in Object(saved.content).labels
+    )
+
+
+def _without_withdrawn_keys(saved: SavedObject, present: Iterable[SavedObject], noted: Collection[str]) -> SavedObject:
+    """Returns an endpoint's Secret without the keys that were withdrawn since, and any other object as it is."""
+    if not _has_endpoint_keys(saved):
+        return saved
+    live = next((one.content for one in present if one.reference == saved.reference), {"metadata": {}})
+    recorded = endpoint_keys.withdrawn_ids(Object(live).annotations)
+    withdrawn = {*noted, *recorded}
+    data = {entry: key for entry, key in saved.content["data"].items() if endpoint_keys.key_id(key) not in withdrawn}
+    if endpoint_keys.DEFAULT_ENTRY not in data:
+        # An endpoint always has a default key.
+        new_key = base64.b64encode(endpoint_keys.new_key().encode()).decode()
+        data[endpoint_keys.DEFAULT_ENTRY] = live.get("data", {}).get(endpoint_keys.DEFAULT_ENTRY, new_key)
+    metadata = dict(saved.content["metadata"])
+    if recorded:
+        metadata["annotations"] = {**Object(saved.content).annotations, endpoint_keys.WITHDRAWN: " ".join(recorded)}
+    return replace(saved, content={**saved.content, "metadata": metadata, "data": data})
