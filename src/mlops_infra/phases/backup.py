@@ -16,7 +16,7 @@ from mlops_infra.operations.etcd_snapshot import snapshot_script
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.phases.per_host import phase_on_hosts
-from mlops_infra.phases.units import no_timer
+from mlops_infra.phases.units import no_timer, running_timer
 from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.pod.contract.keys import KEY_ID, WITHDRAWN
 from mlops_infra.render import render
@@ -104,13 +104,10 @@ def _withdrawn_keys_timer(cluster: Cluster) -> tuple[Resource, ...]:
     """Users withdraw keys at the API, and cannot reach the destinations. So the masters tell the destinations."""
     if not (cluster.workbench.enabled and cluster.backup.copies):
         return ()
-    unit = f"/etc/systemd/system/{_KEYS_UNIT}"
     service = render("backup/withdrawn-keys.service.j2", script=_KEYS_SCRIPT)
     return (
         File(_KEYS_SCRIPT, withdrawn_keys_script(has_s3=any(place.s3 for place in cluster.backup.copies)), mode=0o755),
-        File(f"{unit}.service", service, notifies=(daemon_reload(),)),
-        File(f"{unit}.timer", render("backup/withdrawn-keys.timer.j2"), notifies=(daemon_reload(),)),
-        UnitState(f"{_KEYS_UNIT}.timer", enabled=True, active=True),
+        *running_timer(_KEYS_UNIT, service, render("backup/withdrawn-keys.timer.j2")),
     )
 
 
