@@ -207,3 +207,25 @@ def test_an_unsent_file_is_withheld_if_the_program_writes_a_secret_into_it(new_p
     pod.write({"data/login.json": TOKEN, "data/set": "1"})
     pod.finish()
     assert stored(store) == {"data/set"} and last_snapshots(store, ARTIFACTS)[0].snapshot.leftovers
+
+
+@pytest.mark.parametrize("reason", ["no room", "a later portion"])
+def test_a_restart_gets_no_mark_of_a_data_set_that_it_gets_only_in_part(new_pod, store, monkeypatch, reason):
+    pod = new_pod(**SCRATCH)
+    write_tmp(pod, {"data/labels.csv": "1"})
+    pod.wait(50)
+    write_tmp(pod, {f"data/{number}": os.urandom(MIB) for number in range(40)})
+    write_tmp(pod, {"data/.done": ""})
+    if reason == "no room":
+        store.capacity = 12 * MIB
+        pod.wait(20)
+        pod.finish(Ending.INTERRUPTED)
+        assert ".mlops-tmp/data/.done" in last_snapshots(store, ARTIFACTS)[0].snapshot.left_out
+    else:
+        monkeypatch.setattr(scratch, "_PORTION", MIB)
+        while len(stored(store)) == 1:
+            pod.now += 5
+            pod.watch.observe()
+            pod.saver.step()
+    restored = contents(new_pod(**SCRATCH).tmp)
+    assert "data/labels.csv" in restored and "data/0" not in restored and "data/.done" not in restored

@@ -18,7 +18,7 @@ from mlops_infra.pod.saving.budget import counted_size, over_budget, within_limi
 from mlops_infra.pod.saving.copying import Copier, Copy, Failures, uses
 from mlops_infra.pod.saving.databases import JOURNALS
 from mlops_infra.pod.saving.scan import Version
-from mlops_infra.pod.saving.scratch import NO_ROOM, NOT_UPLOADED, Scratch, first_portion
+from mlops_infra.pod.saving.scratch import FOLLOWS_UNSAVED, NO_ROOM, NOT_UPLOADED, Scratch, first_portion
 from mlops_infra.pod.saving.set_aside import (
     still_set_aside,
     turned_back,
@@ -267,6 +267,8 @@ class Results:
         """Returns the present state of each path, or below `roots` the previous one."""
         previous = whole_entries(self.latest.entries)
         roots = roots | draft.lost.keys()
+        draft.skipped |= dict.fromkeys(self.scratch.marks_of(draft.skipped, seen.changed), FOLLOWS_UNSAVED)
+        draft.deferred |= self.scratch.marks_of(draft.deferred, seen.changed)
         if scratch := draft.deferred | draft.skipped.keys():
             replaced = self.rules(seen).predecessors_of(scratch)
             roots |= scratch | self.scratch.paths_among({path: previous[path] for path in replaced})

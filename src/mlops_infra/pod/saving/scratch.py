@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import posixpath
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 
 from mlops_infra.pod.saving.scan import Version
+from mlops_infra.pod.saving.set_aside import POINTER_SIZE
 from mlops_infra.pod.snapshots.home import TMP, is_outside_project
 from mlops_infra.pod.snapshots.ignore import Ignored
-from mlops_infra.pod.snapshots.snapshot import FOLDER, Entry, is_inside, parents_of
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry, is_below, is_inside, parents_of
 
 NO_ROOM = "the store has no room for this scratch data"
 NOT_UPLOADED = "this scratch data has not been uploaded yet"
+FOLLOWS_UNSAVED = "it may mark unsaved scratch data as complete"
 _PORTION = 128 * 2**20
 """The bytes of scratch data that one snapshot adds while the program runs."""
 _FILES_OF_A_CHECKPOINT = 32
@@ -48,6 +50,26 @@ class Scratch:
         """Returns the outermost folder of scratch data around a file that is not `known`, or else the file."""
         folders = (folder for folder in reversed(list(parents_of(file))) if folder not in known)
         return next((folder for folder in folders if self.has(folder, is_folder=True)), file)
+
+    def marks_of(self, unsaved: Collection[str], changed: Mapping[str, Version]) -> set[str]:
+        """Returns the tiny files that were written after unsaved ones, beside or above them, such as `.done`.
+
+        A restart that got such a mark would take a part of a data set for all of it.
+        """
+        if not unsaved:
+            return set()
+        files = {path: version for path, version in changed.items() if version.kind == FILE and self.has(path)}
+        missing = {path for path in files if is_below(path, unsaved)}
+        oldest: dict[str, int] = {}
+        for path in sorted(missing, key=lambda path: files[path].mtime_ns):
+            for folder in parents_of(path):
+                oldest.setdefault(folder, files[path].mtime_ns)
+        marks = set()
+        for path in files.keys() - missing:
+            since = oldest.get(posixpath.dirname(path))
+            if since is not None and files[path].mtime_ns >= since and files[path].size < POINTER_SIZE:
+                marks.add(path)
+        return marks
 
 
 def first_portion(files: Mapping[str, Version]) -> dict[str, Version]:
