@@ -14,7 +14,7 @@ FLUENT = """\
 import os
 from types import SimpleNamespace
 
-def start_run(run_id=None, elsewhere=False):
+def start_run(run_id=None, elsewhere=False, nested=False):
     run_id = run_id or os.environ.pop("MLFLOW_RUN_ID", None)
     if run_id and elsewhere:
         raise ValueError("active experiment ID does not match environment run ID")
@@ -80,6 +80,11 @@ def test_later_trainings_get_child_runs_unless_the_program_names_ours(process):
     assert process("start_run('ours')") == "ours"
     assert process("track(start_run)", NEW="third") == "mlops.training=3 mlflow.parentRunId=ours third"
     assert process("start_run(elsewhere=True)", NEW="fourth") == "mlops.training=4 fourth"
+
+
+def test_the_folds_within_a_run_that_the_program_has_named_get_their_own(process):
+    assert process("start_run('ours'), start_run(nested=True), start_run(nested=True)") == "ours new new"
+    assert process("start_run('ours'), start_run(), start_run()") == "ours ours new"
 
 
 def test_the_ranks_of_each_training_share_its_run(process):

@@ -65,6 +65,11 @@ class _Runs:
             return self._start_anywhere(run_id, *arguments, **options)
         # A program that names the run wants that very run. Accelerate only passes our variable on.
         is_named = bool(run_id) and not _callers_in("accelerate")
+        if self._own_run and not run_id:
+            # MLflow uses the variable only once. Otherwise all later folds or trials would share one run.
+            os.environ.pop("MLFLOW_RUN_ID", None)
+            if options.get("nested"):
+                return self._start_anywhere(None, *arguments, **options)
         if self._own_run:
             return self._start_anywhere(run_id if is_named else self._own_run, *arguments, **options)
         return self._join_training(arguments, options, is_named=is_named)
