@@ -202,6 +202,13 @@ def test_a_data_set_is_uploaded_in_portions_between_which_other_results_go(new_p
     assert len(stored(store)) == 51
 
 
+def test_a_hidden_login_at_the_top_of_the_project_is_withheld_too(new_pod, store):
+    pod = new_pod(unsent={".": ".*\n"})
+    pod.write({".npmrc": "1", ".hf_token": "1", ".pgpass": "1", "app/.npmrc": "1", ".metadata": "1"})
+    pod.finish()
+    assert stored(store) == {".metadata"}
+
+
 def test_an_unsent_file_is_withheld_if_the_program_writes_a_secret_into_it(new_pod, store):
     pod = new_pod(secrets={"HF_TOKEN": TOKEN}, **SCRATCH)
     pod.write({"data/login.json": TOKEN, "data/set": "1"})

@@ -24,7 +24,7 @@ from mlops_infra.pod.snapshots.packs import digest_of
 _LONGEST_START = 8
 _READ_AT_ONCE = 2**22
 _LONGEST_KEY_TEXT = 1024
-_HIDDEN_LOGIN = re.compile(r"/\.[^/]*(token|secret|key|cred|pass|auth|history|(rc|cfg)$)[^/]*$", re.IGNORECASE)
+_HIDDEN_LOGIN = re.compile(r"(?i)(^|/)\.[^/]*(token|secret|key|cred|pass|auth|history|(rc|cfg)$)[^/]*$")
 """Other hidden files below a visible folder are saved: a checkpoint of PyTorch has its `.metadata`."""
 
 
