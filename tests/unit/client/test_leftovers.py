@@ -142,6 +142,22 @@ def test_neither_does_one_in_an_env_file_but_a_declared_secret_does():
     assert {secret.name for secret in found} == {"API_KEY", "PASSWORD"}
 
 
+@pytest.mark.parametrize(
+    ("value", "is_secret"),
+    [
+        ("glpat-xT4b_Qe9ZkL-m2RwYu7s", True),
+        ("kPq3-Zr8vN_aLw5TbX-e1g", True),
+        ("meta-llama/Llama-3.1-8B-Instruct", False),
+        ("BertForSequenceClassification", False),
+        ("eval_f1_macro_top5", False),
+    ],
+)
+def test_a_token_withholds_a_file_although_dashes_divide_it(value, is_secret):
+    values = {"API_KEY": value}
+    recipe = Recipe(command=[], secrets=list(values), tags=EnvFiles(secrets=values).tags())
+    assert bool(fingerprints_of(recipe, values)) == is_secret
+
+
 def test_a_result_with_a_secret_is_saved_unchanged_and_named(new_pod):
     pod = new_pod(secrets={"HF_TOKEN": TOKEN})
     pod.write({"outputs/args.json": TOKEN})

@@ -26,6 +26,15 @@ def has_secret_value(name: str, value: str) -> bool:
     """Whether the value itself looks like a token or has a login. `METRIC_KEY=val_loss` has only the name of one."""
     if _LOGIN_IN_A_VALUE.search(value):
         return True
-    if NAME_OF_A_CREDENTIAL.search(name) and _SHORT_RANDOM_VALUE.search(value):
+    if NAME_OF_A_CREDENTIAL.search(name) and (_SHORT_RANDOM_VALUE.search(value) or _has_base64(value)):
         return True
     return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)
+
+
+def _has_base64(value: str) -> bool:
+    """Whether a long part changes between small letters, capitals and digits more often than names do."""
+    for part in re.findall(r"[\w+/-]{20,}", value):
+        changes = re.findall(r"(?=[a-z][A-Z\d]|[A-Z][a-z\d]|\d[A-Za-z])", part)
+        if len(changes) > len(part) / 4:
+            return True
+    return False
