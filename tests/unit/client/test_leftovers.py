@@ -226,6 +226,17 @@ def test_a_broken_transfer_leaves_nothing(client, ended, write, last_byte):
     assert not contents(write({}))
 
 
+def test_git_ignores_the_files_also_if_the_first_pull_was_interrupted(client, ended, write, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr("mlops_infra.client.runs.pull_unsaved._fetch", interrupt)
+        client.pull_unsaved(ended.run)
+    client.pull_unsaved(ended.run)
+    assert contents(write({}))[f"outputs/{ended.run.id}-unsaved/.gitignore"] == "*\n"
+
+
 def test_it_says_so_if_the_node_has_needed_the_room(client, ended, tmp_path):
     next(tmp_path.glob("node/runs/*/leftovers")).unlink()
     with pytest.raises(InfraError, match="no longer on worker"):

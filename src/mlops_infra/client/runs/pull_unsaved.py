@@ -26,7 +26,7 @@ from mlops_infra.client.runs.pod_access import may_use
 from mlops_infra.client.runs.pull import Pulled
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import Kept
-from mlops_infra.client.runs.staging import staging
+from mlops_infra.client.runs.staging import staging, staging_name
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.text import some_of
 from mlops_infra.errors import InfraError, UnreachableError
@@ -56,6 +56,8 @@ def pull_unsaved(session: Session, run: Run, folder: Path, *, overwrite: bool, s
         ending = "has left no unsaved files on a node" if run.has_ended else "has not ended"
         raise InfraError(f"{run.id} {ending}", remedy=f"To fetch its saved files: mlops pull {run.id}")
     is_new = not folder.exists()
+    # An interrupted pull leaves its folder behind, and a killed one also its downloads.
+    is_empty = all(path.name == staging_name(f"{run.id}-unsaved") for path in folder.glob("*"))
     notices = []
     problems = []
     with staging(f"{run.id}-unsaved", folder, lambda _: None) as staged:
@@ -77,7 +79,7 @@ def pull_unsaved(session: Session, run: Run, folder: Path, *, overwrite: bool, s
         if is_new:
             folder.rmdir()
         raise problems[0]
-    if is_new:
+    if is_empty:
         # Otherwise the next commit, or the next run, might take a secret along.
         (folder / ".gitignore").write_text("*\n", "ascii")
     return Pulled(fetched, notices, next(iter(problems), None))
