@@ -45,6 +45,7 @@ def stored(store):
         ("train --out /tmp/t/model", {"TMPDIR": "/tmp/t"}, "t/model/a", Use.RESULT),
         ("train --out /tmp/w", {"TMPDIR": "/tmp/w/t"}, "w/t/a", Use.TEMPORARY),
         ("train --out /tmp/w", {"TMPDIR": "/tmp/w"}, "w/a", Use.UNKNOWN),
+        ("train", {"CHECKPOINT_TMP_DIR": "/tmp/steps"}, "steps/a", Use.UNKNOWN),
         ("train", {"HF_DATASETS_CACHE": "/tmp/hf"}, "hf/a", Use.TEMPORARY),
         (["sh", "-c", "export HF_HOME=/tmp/hf; train"], {}, "hf/token", Use.TEMPORARY),
         ("train --cache_dir /tmp/hf", {}, "hf/a", Use.UNKNOWN),

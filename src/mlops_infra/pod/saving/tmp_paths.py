@@ -20,14 +20,15 @@ _PATH = re.compile(r"""(?:(?P<name>[\w-]+)[= ])?["']?(?<![\w./~})])(?:\w+:)?/*/t
 _UNKNOWN_END = re.compile(r"[$%{*?[][^/]*")
 """The rest of a name from where a shell or the program fills something in."""
 _TEMPORARY_VARIABLE = re.compile(
-    r"TMP|TEMP|\w*(TMP|TEMP)_?(DIR|FOLDER)|SPARK_LOCAL_DIRS|VIRTUAL_ENV|UV_PROJECT_ENVIRONMENT"
+    r"TMP|TEMP|(RAY_)?TMPDIR|JOBLIB_TEMP_FOLDER|SPARK_LOCAL_DIRS|VIRTUAL_ENV|UV_PROJECT_ENVIRONMENT"
     r"|(HF|HUGGINGFACE|TRANSFORMERS|PYTORCH|TORCH|TORCHINDUCTOR|TRITON|XDG|PIP|UV|NUMBA|CUDA|CUPY|JAX|VLLM|WANDB|TFHUB"
     r"|TIKTOKEN|MODELSCOPE)_\w*CACHE\w*|(HF|TORCH|KERAS|TRITON|SENTENCE_TRANSFORMERS|XDG_CONFIG)_HOME"
     r"|TORCH_EXTENSIONS_DIR|MPLCONFIGDIR|NLTK_DATA|TFDS_DATA_DIR|PYTHONPYCACHEPREFIX"
     r"|HF_TOKEN_PATH|KUBECONFIG|NETRC|DOCKER_CONFIG|AWS_SHARED_CREDENTIALS_FILE|GOOGLE_APPLICATION_CREDENTIALS"
 )
 """The variables that name a temporary folder, a library's cache, an environment or a tool's login."""
-_CACHE_OPTION = re.compile(r"--cache[-_]dir")
+_PROBABLY_TEMPORARY = re.compile(r"--cache[-_]dir|\w*(TMP|TEMP)_?(DIR|FOLDER)")
+"""A program's own options and variables. Their names are only a hint, so their folders stay on the node."""
 _OF_A_LIBRARY = re.compile(
     r"\..*|tmp(?!_[a-z]{7})[a-z\d_]{8}(\..*|wandb.*)?|tmp\.\w{10}|ray|tfhub_modules|torch_extensions|data-gym-cache"
     r"|(torchinductor|torchelastic|hsperfdata|joblib_memmapping|__autograph|__pycache)_.*"
@@ -63,11 +64,11 @@ class TmpPaths(NamedTuple):
         temporary = set()
         for name, written in named:
             path = posixpath.normpath(_UNKNOWN_END.sub("*", written).lstrip("/"))
-            if path.partition("/")[0] in (".", "..", "*") or _CACHE_OPTION.fullmatch(name):
+            if path.partition("/")[0] in (".", "..", "*"):
                 continue
             if _TEMPORARY_VARIABLE.fullmatch(name):
                 temporary.add(path)
-            else:
+            elif not _PROBABLY_TEMPORARY.fullmatch(name):
                 results.add(path)
         return cls(sorted(results), sorted(temporary))
 
