@@ -32,6 +32,10 @@ SECRET_FILES = {
     ".dvc/config.local": "['remote \"s3\"']\n    secret_access_key = hunter2\n",
     "prod.tfvars": 'db_password = "hunter2"\n',
     ".env_prod": "export DB_PASSWORD=hunter2\n",
+    "ada_accessKeys.csv": "Access key ID,Secret access key\nAKIAMADEUP,bWFkZS11cA\n",
+    "ada_credentials.csv": "User name,Password,Console sign-in URL\nada,hunter2,https://aws.test\n",
+    "openai_key.txt": f"{TOKEN}\n",
+    ".wandb_key": "0a1b2c3d" * 5,
     "service.keytab": b"\x05\x02\x00",
 }
 ORDINARY_FILES = {
@@ -44,6 +48,8 @@ ORDINARY_FILES = {
     "lib/secrets.py": 'token = os.environ["TOKEN"]\npassword: str\nlogin(password=password)\nTOKEN = "HF_TOKEN"\n',
     "credentials.yml": "secrets:\n  password:\n  region: eu-central-1\n  model: meta-llama/Llama-3.1-8B-Instruct\n",
     "config.yaml": "eos_token: end\nmetric_key: val_loss\n",
+    "credentials.csv": "name,degree\nAda,PhD\n",
+    "answer_key.txt": "ABDCABDC\n",
     "token.txt": "the\nof\nand\n",
     "token.json": '{"pad_token": "[PAD]", "token": null, "eos_token": "</s>"}',
     "ca.crt": CERTIFICATE,

@@ -19,13 +19,15 @@ _WITH_SETTINGS = (
 )
 _WITH_ONE_VALUE = (
     r"([^/]*[._-])?(token|secret|password|passwd|api[_-]?key)(\.txt)?|[^/]+\.key|\.vault[_-]pass(\.txt)?"
-    r"|\.?secrets/[^/]+"
+    r"|\.?secrets/[^/]+|\.?(openai|anthropic|gemini|wandb|comet|neptune|hf|access)[_-]?key(\.txt)?"
 )
+_OF_AWS = r"([^/]*_)?(accessKeys|credentials|rootkey)\.csv"
+"""The tables that AWS's console offers for download."""
 _WITH_LOGINS = r"\.pgpass|pgpass\.conf|\.htpasswd|\.passwd-s3fs"
 """Each of their lines ends with a colon and a password."""
 _KEY_STORES = r"(?![^/]*(trust|cacerts))[^/]+\.(jks|keystore|keytab|kdbx)|token\.pickle"
 USUAL_NAME = re.compile(
-    rf"(?i)(?:^|/)(?:{'|'.join(_WITH_SETTINGS)}|{_WITH_ONE_VALUE}|{_WITH_LOGINS}|{_KEY_STORES})$",
+    rf"(?i)(?:^|/)(?:{'|'.join(_WITH_SETTINGS)}|{_WITH_ONE_VALUE}|{_WITH_LOGINS}|{_KEY_STORES}|{_OF_AWS})$",
 )
 NAME_HINTS = re.compile(
     r"secret|cred|key|token|pass|auth|settings|env|\.tf|ovpn|conf|npmrc|yarnrc|cfg|boto|cnf|modal|profiles|jks|kdbx"
@@ -82,6 +84,8 @@ def holds_secrets(path: str, content: bytes) -> bool:
     if _ENCRYPTED.search(text) or is_public_key(text):
         return False
     lines = [line for line in map(str.strip, text.split("\n")) if line and not line.startswith(("#", ";", "// "))]
+    if _has_name(path, _OF_AWS):
+        return len(lines) > 1 and bool(re.search(r"Secret access key|,Password,|AWSSecretKey=", text))
     if _has_name(path, _WITH_LOGINS):
         return any(_is_real(line.rpartition(":")[2]) for line in lines)
     if len(lines) == 1 and _ONE_VALUE.fullmatch(lines[0]):
