@@ -121,9 +121,11 @@ def test_they_go_from_a_full_disk_also_while_the_store_is_away(new_pod, store, r
     assert (pod.tmp / "junk").exists() == is_left and (pod.tmp / "model").exists()
 
 
-def test_they_take_no_more_than_a_cache_after_their_first_day(leave):
+def test_old_ones_go_only_if_they_exceed_a_cache_and_the_free_space(leave, roomy_node):
     pod = leave()
     age(pod, 2)
+    assert prune_leftovers(pod.node / "runs", 1) == []
+    roomy_node.free = 1
     assert prune_leftovers(pod.node / "runs", 2**30) == [] and prune_leftovers(pod.node / "runs", 1) == ["pod-1"]
 
 

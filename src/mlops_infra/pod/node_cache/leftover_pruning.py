@@ -17,17 +17,21 @@ _PROTECTED_SECONDS = 86400
 
 
 def prune_leftovers(runs: Path, limit: int) -> list[str]:
-    """Keeps those in a namespace's folder `runs` within `limit` bytes. Returns the pods whose folders it has deleted.
+    """Deletes old leftovers in a namespace's folder `runs` while they exceed both `limit` and the disk's free bytes.
 
-    Without a limit they would take the room that an object store on the same disk counts as free.
+    They would then take most of the room that an object store on the same disk could use. Returns their pods.
     """
     times = _times_of_spools([runs])
+    if not times:
+        return []
+    free = Disk.of(runs).free
     sizes = {place: size_of(place) for place in times}
     total = sum(sizes.values())
     deleted = []
     for place, moment in times.items():
-        if total > limit and time.time() > moment + _PROTECTED_SECONDS and _delete(place) is not None:
+        if total > max(limit, free) and time.time() > moment + _PROTECTED_SECONDS and _delete(place) is not None:
             total -= sizes[place]
+            free += sizes[place]
             deleted.append(place.name)
     return deleted
 
