@@ -58,3 +58,9 @@ def test_a_version_of_0_5_starts_with_its_stored_environment(platform, store, mo
     archives.unpack(store, "version", digest_of_file(STORED / "2ac697d4/version/version"))
     assert (work / "code/model").read_text() == "stored"
     assert (work / "environment/lib/python3.12/site-packages/torch/__init__.py").read_text() == "stored"
+
+
+def test_a_recipe_has_the_field_for_unsent_files_only_if_it_needs_it():
+    assert "unsent" not in Recipe(command=[], unsent={".": ""}).to_json()
+    recipe = Recipe(command=[], unsent={".": "/data/\n"})
+    assert Recipe.from_json(recipe.to_json()) == recipe

@@ -194,7 +194,11 @@ class Recipe:
         return bool(self.client or self.sweep or self.timetable)
 
     def to_json(self) -> str:
-        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
+        values = asdict(self)
+        # A reader refuses a field that it does not know, and without patterns this one changes nothing.
+        if not any(self.unsent.values()):
+            del values["unsent"]
+        return json.dumps({"format": FORMAT, **values}, indent=1)
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Recipe:
