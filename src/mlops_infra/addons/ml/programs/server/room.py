@@ -19,6 +19,8 @@ _BOOKKEEPING = re.compile(
     r"workspaces/[^/]+/[0-9]+/[^/]+/artifacts/"
     r"(snapshots/((?P<list>\d+-\d+\.json\.gz|borrowed-\d+\.json)|[^/]+)|logs/[^/]+/[^/]+|requirements\.lock)"
 )
+_CLIENT = re.compile(r"workspaces/[^/]+/[0-9]+/clients/[0-9a-f]{64}\.zip")
+_LARGEST_CLIENT = 8 * 2**20
 _LARGEST_LIST = 64 * 2**20
 _LARGEST_OTHER = 2**20
 
@@ -114,7 +116,9 @@ def _in_store(report: Json) -> StoreRoom:
 
 
 def _is_bookkeeping(path: str, size: int) -> bool:
-    """Whether a run needs this file to end, or `mlops rm` to free room."""
+    """Whether a run needs this file to end, `mlops rm` to free room, or `up` to renew a schedule."""
+    if _CLIENT.fullmatch(path):
+        return size <= _LARGEST_CLIENT
     found = _BOOKKEEPING.fullmatch(path)
     return found is not None and size <= (_LARGEST_LIST if found["list"] else _LARGEST_OTHER)
 
