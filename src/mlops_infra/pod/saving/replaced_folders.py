@@ -35,7 +35,7 @@ class ReplacedFolders:
         self._fullest: dict[str, list[str]] = {}
         """The files of each numbered folder when it had the most. An observation may catch it half deleted."""
         self._deleted: dict[tuple[str, str], Counter[str]] = {}
-        """The files of the last deleted folder of each series, without their numbers."""
+        """The files of the deleted folders of each series, without their numbers."""
 
     def complete_among(self, changed: Mapping[str, Version]) -> frozenset[str]:
         """Takes the next observation, and returns the folders that have all files of their deleted predecessor."""
@@ -50,7 +50,9 @@ class ReplacedFolders:
                 for folder in numbered.intersection(parents_of(path)):
                     files[folder].append(path)
         for folder in self._fullest.keys() - numbered:
-            self._deleted[_series_of(folder)] = _forms_of(folder, self._fullest.pop(folder))
+            # This one may have been seen only half written, so the files of its predecessors count too.
+            earlier = self._deleted.get(_series_of(folder), Counter())
+            self._deleted[_series_of(folder)] = earlier | _forms_of(folder, self._fullest.pop(folder))
         for folder, present in files.items():
             if len(self._fullest.get(folder, ())) <= len(present) <= _MOST_FILES:
                 self._fullest[folder] = present
