@@ -102,7 +102,7 @@ ARRIVING: tuple[Arriving, ...] = (
     Arriving(
         "security.firewall",
         "a firewall keeps other machines from pods, Services' addresses, etcd, kubelets and "
-        "metrics, while node ports stay open",
+        "metrics, while the node ports of your Services stay open",
     ),
     Arriving(
         "lb.ingress.proxy_protocol",
