@@ -10,7 +10,7 @@ from mlops_infra.client.project.shell_commands import certain_calls
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.known_failures import RESUMING_TRAINER
 
-_USES_LIBRARY = re.compile(r"(?m)^\s*(from|import) (transformers|trl|sentence_transformers)\b")
+_USES_LIBRARY = re.compile(r"(?m)^[ \t]*(from|import) (transformers|trl|sentence_transformers)\b")
 _CREATES_TRAINER = re.compile(r"Trainer\(")
 _NEEDS_NOTHING = re.compile(r"""resume_from_checkpoint|get_last_checkpoint|save_strategy *= *["']no["']""")
 
@@ -19,7 +19,7 @@ def notices_about_trainer(tree: Tree, command: Sequence[str]) -> Iterator[str]:
     """Yields a notice for each script of the command that starts its Trainer at step 0 every time."""
     words = [word for call in certain_calls(tree, command) for word in call.words]
     for script in scripts_among(tree, words, ".py"):
-        code = re.sub(r"(?m)^\s*#.*", "", lenient_text_of(tree, script))
+        code = re.sub(r"(?m)^[ \t]*#.*", "", lenient_text_of(tree, script))
         has_trainer = _USES_LIBRARY.search(code) and _CREATES_TRAINER.search(code) and ".train()" in code
         if has_trainer and not _NEEDS_NOTHING.search(code):
             yield (
