@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -11,6 +10,7 @@ from typing import Any
 from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
 from ruamel.yaml.events import CollectionEndEvent, CollectionStartEvent, ScalarEvent
+from ruamel.yaml.parser import Parser
 
 from mlops_infra.model.limits import NESTING, VALUES
 from mlops_infra.model.loading.files import TOO_DEEP, Unreadable
@@ -52,25 +52,36 @@ def _read(text: str, path: Path, most: int) -> tuple[list[Any], list[Any]]:
 
 
 def _parsed(text: str, most: int) -> tuple[list[Any], list[Any]]:
-    # The events first: the composer is recursive, and fails on deep nesting.
-    found = list(_limited(YAML(typ="safe", pure=True).parse(text), most))
     yaml = YAML(typ="safe", pure=True)
+    yaml.Parser = _LimitedParser
+    parser = yaml.parser
+    parser.most = most
     yaml.composer.warn_double_anchors = False
-    return found, list(yaml.compose_all(text))
+    nodes = list(yaml.compose_all(text))
+    return parser.events, nodes
 
 
-def _limited(stream: Iterator[Any], most: int) -> Iterator[Any]:
-    depth = 0
-    for count, event in enumerate(stream):
-        depth += isinstance(event, CollectionStartEvent) - isinstance(event, CollectionEndEvent)
-        if depth > NESTING:
+class _LimitedParser(Parser):
+    """Keeps the events that the composer takes, and stops it at our limits. The composer is recursive."""
+
+    def __init__(self, loader: Any) -> None:
+        super().__init__(loader)
+        self.most = VALUES
+        self.events: list[Any] = []
+        self._depth = 0
+
+    def get_event(self) -> Any:
+        event = super().get_event()
+        self._depth += isinstance(event, CollectionStartEvent) - isinstance(event, CollectionEndEvent)
+        if self._depth > NESTING:
             raise Unreadable(TOO_DEEP, event.start_mark.line + 1)
         # A value in a mapping has an event for its key too, and a collection one for its end.
-        if count > 2 * most:
-            raise Unreadable(f"has more than the limit of {most:,} values")
+        if len(self.events) > 2 * self.most:
+            raise Unreadable(f"has more than the limit of {self.most:,} values")
         if isinstance(event, ScalarEvent) and _SURROGATE.search(event.value):
             raise Unreadable("is not YAML: found invalid Unicode character escape code", event.start_mark.line + 1)
-        yield event
+        self.events.append(event)
+        return event
 
 
 def _syntax_problem(error: Exception, path: Path, lines: list[str]) -> Problem:

@@ -145,7 +145,11 @@ class _Builder:
 
     def item(self, node: Any, keys: Keys, key: Any = None) -> Any:
         raw = str(node.value) if isinstance(node, ScalarNode) else ""
-        self.tree.locations[keys] = Location(self.mark(key if key is not None else node), self.mark(node), raw)
+        value = self.mark(node)
+        # The parser puts a missing value before the next token, which may be many lines further down.
+        if key is not None and node.start_mark.index == node.end_mark.index:
+            value = self.mark(key)
+        self.tree.locations[keys] = Location(self.mark(key if key is not None else node), value, raw)
         return self.build(node, keys)
 
     def mapping(self, node: MappingNode, keys: Keys) -> dict[str, Any]:
