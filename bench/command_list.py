@@ -137,6 +137,7 @@ NOT_TIMED = {
     "it shows a secret": "secrets show, backup key export",
     "it needs a backup, or makes one": (
         "backup show, backup verify, backup resources, backup copy, backup copies, backup fetch, backup key path, "
+        "backup unpack, "
         "upgrade rehearse"
     ),
     "the platform of one server lacks that part": (
@@ -158,6 +159,7 @@ METHODS = {
 """The aim of each method of the Python API. bench/command_client.py calls them."""
 METHODS_NOT_TIMED = {
     "remove_unsaved": "it needs a full store",
+    "pull_unsaved": "it needs a run that has left files on its node",
     "start": "`run` calls it",
     **dict.fromkeys(("set_webhook", "test_webhook", "remove_webhook"), "it needs a receiver"),
 }

@@ -100,7 +100,7 @@ def work(version, earlier):
     dump = ""
     if version == LATEST:
         old.shell("echo of-the-team | mlops secret set DB_TOKEN")
-        old.shell(f"echo http://{BRIDGE}:{PORT}/chat | mlops webhook set slack")
+        old.shell(f"echo http://{BRIDGE}:{PORT}/chat | mlops webhook set slack", rc=1)  # Nothing receives its test yet.
         assert old.call("shop", "/version?before-the-upgrade", key=key)[0] == 200
         dump = earlier.json("ml", "dump")["dumps"][0]["name"]
         earlier.json("backup", "volumes", timeout=900)
@@ -212,9 +212,9 @@ def test_the_earlier_release_does_not_bring_its_programs_back(earlier, ada):
 def test_the_earlier_dump_brings_the_database_back(ada, work):
     if not work.dump:
         pytest.skip("only the latest release has made a dump")
-    later = ada.json("run", *SHELL, "true")["id"]
+    later = ada.json("run", *SHELL, "true")["run"]
     ada.lab.json("ml", "restore", "--database", work.dump, "--yes", timeout=1500)
-    assert ada.tracked(work.saved_run)["info"]["status"] == "FINISHED"
+    assert ada.tracked(ada.listed(work.saved_run)["run"])["info"]["status"] == "FINISHED"
     with pytest.raises(KeyError):
         ada.tracked(later)
 

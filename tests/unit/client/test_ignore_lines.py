@@ -52,7 +52,7 @@ def test_a_recipe_of_release_0_6_still_saves_nothing_that_its_plain_lines_name(p
     first = client.run(WRITES, IMAGE)
     platform.run_pod(first)
     stored = json.loads(platform.mlflow[f"{first.artifacts}/mlops.json"]) | {"ignored": {".": "/data/\n"}}
-    del stored["unsent"]
+    assert "unsent" not in stored
     platform.mlflow[f"{first.artifacts}/mlops.json"] = json.dumps(stored).encode()
     assert saved_by(platform, client, client.run(again=first.id)) == {"home-files/data/a"}
 

@@ -145,7 +145,7 @@ MERGED = ("kubeadm", "kubelet")
 
 CONTENT = (
     "backup.directory", "backup.recipients", "containerd.config", "control_plane_endpoint", "host.no_proxy",
-    "host.skip_sysctls", "compact", "host.accept_expired_keys",
+    "host.skip_sysctls", "compact", "host.accept_expired_keys", "backup.nowhere",
     "hosts", "ingress", "lb.external", "lb.stats", "metallb.pool", "mirrors.files", "mirrors.image_digests",
     "monitoring.allow_from", "monitoring.grafana", "network", "security.allow_from", "ssh",
 )  # fmt: skip
