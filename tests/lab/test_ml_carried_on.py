@@ -215,7 +215,8 @@ def test_the_earlier_dump_brings_the_database_back(ada, work):
     later = ada.json("run", *SHELL, "true")["run"]
     ada.lab.json("ml", "restore", "--database", work.dump, "--yes", timeout=1500)
     assert ada.tracked(ada.listed(work.saved_run)["run"])["info"]["status"] == "FINISHED"
-    with pytest.raises(KeyError):
+    # MLflow refuses an unknown run in plain text.
+    with pytest.raises(json.JSONDecodeError):
         ada.tracked(later)
 
 
