@@ -57,7 +57,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         "--backup-to",
         metavar="WHERE",
         help="The destination of backups: /FOLDER on another disk or a mounted NAS, USER@HOST:/FOLDER, "
-        "https://HOST/BUCKET or s3://BUCKET. A region or a host key may follow after a space. "
+        "https://HOST/BUCKET or s3://BUCKET. A region or a host key may follow after a space; "
+        "without a host key, `init` connects to HOST to read it. "
         "--ml needs this option; for a trial, write `nowhere`.",
     ),
     from_ansible: Path | None = typer.Option(None, "--from-ansible", metavar="FILE", help="An Ansible inventory."),

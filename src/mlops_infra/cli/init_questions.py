@@ -32,7 +32,7 @@ def ask_hosts(title: str) -> list[str]:
 
 def ask_optional(answers: Answers) -> None:
     """Fills in what no option has set."""
-    _say("The rest is optional: Enter skips a question.")
+    _say("Enter skips each further question, except that about the backups of an ML platform.")
     answers.gpus = answers.gpus or _ask("Nodes with NVIDIA's GPUs: names or addresses", partial(_nodes, answers)) or []
     answers.ml = answers.ml or _ask("Domain for MLflow, S3 and the registry", _domain)
     answers.receiver = _ask(f"Send alerts to ({', '.join(_CHANNELS)})", _receiver)

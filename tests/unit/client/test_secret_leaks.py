@@ -123,7 +123,7 @@ def test_the_printed_line_omits_or_sends_the_file(client, write, git, name, is_s
     root = write({name: 'password = "hunter2"', "inner/.mlopsignore": "!*.toml\n", "lib/module.py": ""})
     git(root / "lib", "init")
     git(root, "init")
-    found = re.search("Add a line to (.*): (.*) omits the file, and (.*) sends it", refusal(prepare, client).remedy)
+    found = re.search("Add a line to (.*?): (.*?) omits the file, and (.*?) sends it", refusal(prepare, client).remedy)
     with (root / found[1]).open("a") as file:
         file.write(found[3] if is_sent else found[2])
     assert (name in prepare(client).code.files) == is_sent

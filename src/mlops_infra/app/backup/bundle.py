@@ -31,6 +31,7 @@ KEYS = "etcd/keys"
 _LARGEST_MANIFEST = 64 * 1024 * 1024
 _PIECE = 1024 * 1024
 _TRAILER = 32
+_OTHER_BUNDLES = "With a cluster.yaml, `mlops-infra backup list` shows the bundles of this workstation."
 
 
 class BundleError(InfraError):
@@ -189,7 +190,8 @@ def decrypted(path: Path, identities: Sequence[Any], *, whole: bool = True) -> I
     try:
         file = path.open("rb")
     except OSError as error:
-        raise BundleError(f"{path} cannot be read: {error.strerror}", remedy="mlops-infra backup list") from error
+        remedy = f"Check the path. {_OTHER_BUNDLES}"
+        raise BundleError(f"{path} cannot be read: {error.strerror}", remedy=remedy) from error
     reading, writing = os.pipe()
     errors: list[Exception] = []
     thread = threading.Thread(target=_decrypt, args=(file, writing, identities, errors), daemon=True)
@@ -244,7 +246,7 @@ def _explain(path: Path, error: Exception) -> BundleError:
         return BundleError(
             f"{path} is damaged at its start, or is not a backup",
             details=text,
-            remedy="Use another copy of it, or another bundle (`mlops-infra backup list`).",
+            remedy=f"Copy it again from its destination, or use another bundle. {_OTHER_BUNDLES}",
         )
     if "truncated" in text:
         return _damaged(path, "its end is missing")
@@ -257,5 +259,5 @@ def _damaged(path: Path, how: str) -> BundleError:
     return BundleError(
         f"{path} is damaged: {how}",
         cause="It was truncated or changed after it was created: by a full disk, an incomplete copy or a bad disk.",
-        remedy="Use another copy or an older bundle (`mlops-infra backup list`), or create a new one.",
+        remedy=f"Copy it again from its destination, or use an older bundle. {_OTHER_BUNDLES}",
     )

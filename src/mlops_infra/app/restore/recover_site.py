@@ -34,7 +34,10 @@ def recover_site(bundle: Path, key_files: Sequence[Path], identities: Sequence[A
     Never replaces a file. Raises UsageError where there is a cluster.yaml, BundleError, InfraError.
     """
     if site.config.exists():
-        raise UsageError(f"{site.config} exists already: only a missing one is restored from a bundle")
+        raise UsageError(
+            f"{site.config} exists already: only a missing one is restored from a bundle",
+            remedy="Run the command in an empty directory.",
+        )
     manifest = verify(bundle, identities)
     found = extract(bundle, identities, lambda name: name.startswith("cluster/") or name in value_files(manifest))
     if "cluster/cluster.yaml" not in found:

@@ -142,7 +142,7 @@ def identities(paths: Iterable[Path]) -> list[Any]:
         except IdentityError as error:
             raise ConfigError(
                 f"{path} has no private age key",
-                cause="The line AGE-SECRET-KEY-1… is damaged.",
+                cause="Its line AGE-SECRET-KEY-1… is missing or damaged.",
                 remedy="Use a copy of the key.",
             ) from error
         if not keys:

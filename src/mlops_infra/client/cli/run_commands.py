@@ -208,7 +208,7 @@ def pull(
 ) -> int:
     """Fetch the files that a run or a notebook has written.
 
-    It skips the files that are here already, and continues an interrupted download.
+    It skips the saved files that are here already, and continues an interrupted download. --unsaved fetches all again.
     """
     if lists and (to or overwrite):
         raise UsageError("--list fetches nothing", remedy="Leave out --to and --overwrite.")

@@ -116,7 +116,7 @@ def _remedy(tree: Tree, names: Iterable[str]) -> str:
         file = tree.root / folder / ".mlopsignore"
         shown = file.name if folder == tree.folder else file
         lines.append(f"Add a line to {shown}: {pattern} omits the file, and !{pattern} sends it.")
-    return "\n".join([*lines, "A program can get a secret as a variable instead: --secret NAME"])
+    return " ".join([*lines, "A program can read a secret from a variable instead, which --secret NAME sets."])
 
 
 def _has_own_rules(tree: Tree, folder: str) -> bool:

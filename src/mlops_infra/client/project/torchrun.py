@@ -32,7 +32,7 @@ def refuse_separate_trainings(recipe: Recipe) -> None:
     if recipe.nodes > 1 and ONE_NODE_TAG in tags:
         raise UsageError(
             f"--nodes {recipe.nodes} cannot be combined with {tags[ONE_NODE_TAG]}: the nodes would not train together",
-            remedy="Remove that option, and start the run from the project. torchrun gets the nodes from the platform.",
+            remedy="Remove that option, and start a new run. torchrun gets the nodes from the platform.",
         )
 
 
