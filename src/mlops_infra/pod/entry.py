@@ -43,7 +43,9 @@ class _Finder:
         stem = f"{self._folder}/{name.rpartition('.')[2]}"
         for path in (f"{stem}/__init__.py", f"{stem}.py"):
             if path in self._archive.members:
-                return spec_from_file_location(name, path, loader=_Loader(name, path, self._archive))
+                loader = _Loader(name, path, self._archive)
+                # The stubs ask for `load_module`, which Python 3.15 has removed.
+                return spec_from_file_location(name, path, loader=loader)  # type: ignore[arg-type, unused-ignore]
         return None
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from mlops_infra.app.access.listing import LABEL, LOGINS
 from mlops_infra.app.access.revocations import read_revocations
@@ -107,7 +108,9 @@ def _without_withdrawn_keys(saved: SavedObject, present: Iterable[SavedObject], 
     """Returns an endpoint's Secret without the keys that were withdrawn since, and any other object as it is."""
     if not _has_endpoint_keys(saved):
         return saved
-    live = next((one.content for one in present if one.reference == saved.reference), {"metadata": {}})
+    live: Mapping[str, Any] = next(
+        (one.content for one in present if one.reference == saved.reference), {"metadata": {}}
+    )
     recorded = endpoint_keys.withdrawn_ids(Object(live).annotations)
     withdrawn = {*noted, *recorded}
     data = {entry: key for entry, key in saved.content["data"].items() if endpoint_keys.key_id(key) not in withdrawn}
