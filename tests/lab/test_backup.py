@@ -175,6 +175,9 @@ def test_the_key_is_kept_and_opens_the_bundle_with_age_alone(
 ) -> None:
     copy = tmp_path / "key.txt"
     platform("--lab", "backup", "key", "export", str(copy))
+    # That file is on the key's own disk, while a printed key counts as its second copy.
+    assert json.loads(platform("--lab", "backup", "key", "path", "--json"))["safe"] is False
+    platform("--lab", "backup", "key", "export")
     assert json.loads(platform("--lab", "backup", "key", "path", "--json"))["safe"] is True
     if shutil.which("age") is None:
         pytest.skip("the age program is not installed")
