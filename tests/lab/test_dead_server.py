@@ -5,6 +5,7 @@ and leaves a destination in its file that no longer exists.
 """
 
 import json
+import re
 import secrets
 import shlex
 import shutil
@@ -91,7 +92,7 @@ def site(tmp_path_factory, can_have_a_lab):
             if not running_lab():
                 up(lab)
             ada = Member.logged_in(lab, "ada")
-            # Only the second test restores this one. It never reaches the destination.
+            # Only the last test restores this one. It never reaches the destination.
             early = lab.run("--lab", "--json", "backup", "etcd")
             lab.config.write_text(second_file)
             up(lab)
@@ -179,6 +180,38 @@ def test_the_last_night_comes_back_without_server_and_workstation(site, work, tm
     assert site.lab.kubectl(suspended) == "true"
     site.ada(*words_of(RESUME))
     assert site.lab.kubectl(suspended) == "false"
+
+
+def refusal(lab, *words):
+    done = lab.run("--lab", *words, "--yes")
+    assert done.returncode
+    assert not lab.on(SERVER, "ls /etc/kubernetes", check=False), "the server is still bare"
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def test_a_bare_server_gets_neither_a_guessed_backup_nor_a_platform_without_backups(site, work, tmp_path):
+    reinstall_server(site.lab)
+    nightly = site.vault.files("*.tar.age")[-1]
+    unmounted = nightly.parent.rename(tmp_path / "unmounted")
+    try:
+        assert "because vault cannot be read" in refusal(site.lab, "backup", "restore")
+    finally:
+        unmounted.rename(nightly.parent)
+
+    # Only its name says which CA a bundle has, so this copy stands in for the bundle of a second platform.
+    other = Path(shutil.copy(nightly, nightly.with_name(re.sub(r"-ca\w+", f"-ca{'0' * 12}", nightly.name))))
+    try:
+        said = refusal(site.lab, "backup", "restore")
+    finally:
+        other.unlink()
+    assert nightly.name in said and other.name in said
+
+    text = site.lab.config.read_text()
+    configure(site.lab.config, backup={"copies": None})
+    try:
+        assert "does not say where the backups of this new platform go" in refusal(site.lab, "up")
+    finally:
+        site.lab.config.write_text(text)
 
 
 def test_the_ml_data_comes_back_with_a_bundle_from_before_its_first_backup(site, work):

@@ -10,8 +10,8 @@ from functools import partial
 
 import pytest
 from earlier_release import earlier_release
-from failure_site import configure, vault
-from ml_site import BRIDGE, HOSTS, LB, ml_platform, up
+from failure_site import configure, fetch, vault
+from ml_site import BRIDGE, DOMAIN, HOSTS, LB, ml_platform, up
 from platform_lab import PlatformLab, wait_for
 from run_programs import cue, pod_of, started
 from webhook import PORT, Webhook
@@ -146,6 +146,22 @@ def test_the_applied_values_stay(ada, work):
     today = ada.lab.json("config", "show")
     assert today["versions"].items() >= work.settings["versions"].items()
     assert today["network"]["backend"] == work.settings["network"]["backend"]
+
+
+def test_ingress_nginx_sees_the_callers_address(ada):
+    lists = {"office": f"{BRIDGE}/32", "inside": f"10.244.0.0/16,{LB}/32,10.119.42.11/32"}
+    for name, ranges in lists.items():
+        note = f"--annotation nginx.ingress.kubernetes.io/whitelist-source-range={ranges}"
+        ada.lab.kubectl(f"-n apps create ingress {name} --class nginx --rule '{name}.{DOMAIN}/*=serve-shop:80' {note}")
+
+    def answers():
+        return [fetch(ada.lab, f"https://{name}.{DOMAIN}/", "-k", through=LB)[0] for name in lists]
+
+    try:
+        # Whoever passes the allow-list is asked for the endpoint's key.
+        wait_for(lambda: answers() == [401, 403], 60, 2)
+    finally:
+        ada.lab.kubectl("-n apps delete ingress office inside")
 
 
 def test_the_secret_the_webhook_and_the_records_stay(version, ada, tmp_path):
