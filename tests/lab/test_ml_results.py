@@ -23,6 +23,7 @@ pytestmark = [
         "client/runs/pull.py",
         "client/runs/save_status.py",
         "pod/agent.py",
+        "pod/agent_steps",
         "pod/fetch.py",
         "pod/node_keeper.py",
         "pod/saving",

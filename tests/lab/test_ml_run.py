@@ -28,6 +28,7 @@ pytestmark = [
         "client/runs",
         "docs/reference/python-client.md",
         "pod/agent.py",
+        "pod/agent_steps",
         "pod/common",
         "pod/contract",
         "pod/jobs/objects.py",

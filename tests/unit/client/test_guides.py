@@ -6,6 +6,7 @@ from pathlib import Path
 from console_blocks import examples_of
 from mlops_infra.client import main
 from mlops_infra.client.api import Options
+from mlops_infra.pod.agent_steps.start_script import start_script
 
 ROOT = Path(__file__).parents[3]
 FAILED_RUN = ROOT / "docs/how-to/failed-run.md"
@@ -53,6 +54,7 @@ def test_every_quoted_message_is_in_the_source():
 
 def test_the_table_has_the_variables_of_a_distributed_run(platform, client):
     platform.run_pod(client.run(["true"], Options(image="debian")))
-    platform.agent.job.size = 2
-    exported = set(re.findall(r"export (\w+)=", platform.agent.start_script("10.0.0.1", is_new=False)))
+    agent = platform.agent
+    agent.job.size = 2
+    exported = set(re.findall(r"export (\w+)=", start_script(agent.order, agent.job, None, "10.0.0.1", is_new=False)))
     assert set(first_column_of(ROOT / "docs/how-to/distributed.md", "variable")) == exported - {"SHELL"}

@@ -15,7 +15,7 @@ import pytest
 from stand_in_store import ARTIFACTS
 
 from mlops_infra.pod.contract.recipe import Earlier
-from mlops_infra.pod.saving import results, scan, uploader
+from mlops_infra.pod.saving import drafting, scan, uploader
 from mlops_infra.pod.saving.resume import OutdatedError
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.history import last_snapshots
@@ -125,7 +125,7 @@ def test_an_archive_without_its_end_replaces_nothing(pod, new_pod):
 
 
 def test_a_checkpoint_goes_before_many_small_files(pod, store, monkeypatch):
-    monkeypatch.setattr(results, "_BULK_BYTES", 1000)
+    monkeypatch.setattr(drafting, "_BULK_BYTES", 1000)
     pod.write({f"outputs/images/{number}": f"{number:10}" for number in range(1000)})
     pod.wait(3)
     pod.write({"outputs/checkpoint.pt": "weights"})

@@ -15,7 +15,7 @@ import pytest
 from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInStore, keep, wait_together
 
 from mlops_infra.pod.contract.notes import LACKS_ROOM
-from mlops_infra.pod.saving import copying, results, uploader, watch
+from mlops_infra.pod.saving import copying, drafting, fitting, uploader, watch
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots import packs
 from mlops_infra.pod.snapshots.history import last_snapshots
@@ -38,14 +38,15 @@ def _small_packs(monkeypatch):
         (packs, "PACK_SIZE", 64),
         (packs, "SMALL", 40),
         (packs, "CONNECTIONS", 1),
-        (results, "SMALL", 40),
-        (results, "_BULK_FILES", 3),
-        (results, "_BULK_BYTES", 60),
+        (drafting, "SMALL", 40),
+        (fitting, "SMALL", 40),
+        (drafting, "_BULK_FILES", 3),
+        (drafting, "_BULK_BYTES", 60),
         (copying, "SMALL", 40),
         (copying, "CONNECTIONS", 1),
         (copying, "_MOST_SMALL_PACKS", 3),
         (copying, "_CLOCK_TICK", 0),
-        (results, "UNCHECKED_BYTES", 30),
+        (fitting, "UNCHECKED_BYTES", 30),
         (uploader, "UNCHECKED_BYTES", 30),
         (watch, "_SETTLING", 0),
         (uploader, "_GARBAGE_SECONDS", -1),

@@ -16,6 +16,7 @@ from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.cli.commands import command_line
 from mlops_infra.client.main import run as mlops
 from mlops_infra.errors import ConfigError
+from mlops_infra.pod.agent_steps.start_script import start_script
 from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.jobs.objects import manifest
 
@@ -66,9 +67,10 @@ def test_the_gpus_of_another_machine_are_not_chosen(platform, client, visible, i
 def test_local_rank_is_set_only_for_one_gpu(platform, client, monkeypatch, tmp_path, gpus, is_set):
     run = client.run(["echo rank=$LOCAL_RANK"], replace(IN_IMAGE, gpus=gpus))
     platform.run_pod(run)
-    platform.agent.job.size = 2
-    monkeypatch.setattr("mlops_infra.pod.agent.CONTROL", tmp_path)
-    assert ("LOCAL_RANK" in platform.agent.start_script("10.0.0.1", is_new=True)) == is_set
+    agent = platform.agent
+    agent.job.size = 2
+    monkeypatch.setattr("mlops_infra.pod.agent_steps.start_script.CONTROL", tmp_path)
+    assert ("LOCAL_RANK" in start_script(agent.order, agent.job, None, "10.0.0.1", is_new=True)) == is_set
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from test_releases import DEPLOYMENT, SHOP, _gateways, archives  # noqa: F401
 from mlops_infra.client.api import Options
 from mlops_infra.client.main import run as mlops
 from mlops_infra.errors import ExitCode
-from mlops_infra.pod import agent
+from mlops_infra.pod.agent_steps import releasing
 from mlops_infra.pod.serving.content import Content
 from mlops_infra.pod.serving.switching import annotating, previous_of, switch
 
@@ -43,7 +43,7 @@ def test_what_is_served_already_changes_nothing_and_keeps_the_way_back(platform,
 @pytest.mark.parametrize("what", ["nothing", "code", "secret", "data", "replicas", "memory", "archive"])
 def test_each_part_of_the_content_makes_a_new_version(platform, client, release, write, monkeypatch, what):
     options = replace(WITH_DATA, secrets=["TOKEN"])
-    monkeypatch.setattr(agent, "digest_of_data", lambda *_: "objects")
+    monkeypatch.setattr(releasing, "digest_of_data", lambda *_: "objects")
     monkeypatch.setenv("TOKEN", "a")
     first = release(options=options)
     if what == "code":
@@ -51,7 +51,7 @@ def test_each_part_of_the_content_makes_a_new_version(platform, client, release,
     elif what == "secret":
         monkeypatch.setenv("TOKEN", "b")
     elif what == "data":
-        monkeypatch.setattr(agent, "digest_of_data", lambda *_: "other objects")
+        monkeypatch.setattr(releasing, "digest_of_data", lambda *_: "other objects")
     elif what == "memory":
         options = replace(options, memory="2G")
     elif what == "archive":
@@ -115,7 +115,7 @@ def test_another_training_with_the_same_files_is_the_same_version(platform, clie
 
 def test_a_rollback_says_that_it_cannot_restore_overwritten_data(release, monkeypatch, capsys):
     for objects in ("good", "bad"):
-        monkeypatch.setattr(agent, "digest_of_data", lambda *_, objects=objects: objects)
+        monkeypatch.setattr(releasing, "digest_of_data", lambda *_, objects=objects: objects)
         release(options=WITH_DATA)
     assert mlops(["rollback", "shop"]) == 0
     assert "the objects of s3://datasets/model have changed" in " ".join(capsys.readouterr().err.split())

@@ -10,9 +10,11 @@ from dataclasses import replace
 from mlops_infra.pod.common.notes import NoRoomError
 from mlops_infra.pod.common.web import unavailable
 from mlops_infra.pod.saving.copying import GONE
+from mlops_infra.pod.saving.draft import Draft
+from mlops_infra.pod.saving.drafting import take_last_draft
 from mlops_infra.pod.saving.handover import Remains, forget_folder, write_remains, write_state
 from mlops_infra.pod.saving.leftovers import leftovers_among, note_leftovers
-from mlops_infra.pod.saving.results import MOST_NAMED, Draft, Results
+from mlops_infra.pod.saving.results import MOST_NAMED, Results
 from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.uploader import UNCHECKED_BYTES, MissingPacksError
@@ -130,7 +132,7 @@ class LastSnapshot:
     def _commit(self, *, gives_up: bool, with_scratch: bool) -> Snapshot:
         results = self.results
         is_alone = results.spool.origin.nodes == 1
-        draft = results.last_draft(self.remains.seen, self.remains.unfinished, with_scratch=with_scratch)
+        draft = take_last_draft(results, self.remains.seen, self.remains.unfinished, with_scratch=with_scratch)
         snapshot = self._with_leftovers(results.snapshot_of(draft, self.remains.seen), draft)
         if is_alone and not results.latest.time and snapshot == results.latest:
             return snapshot  # A run that has never had a file needs no list.

@@ -12,10 +12,12 @@ from threading import Event, Thread
 from mlops_infra.pod.common.notes import how_to_free_room, obstacle
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.notes import LACKS_ROOM
+from mlops_infra.pod.saving.draft import Draft
+from mlops_infra.pod.saving.drafting import hold_back, take_draft
 from mlops_infra.pod.saving.handover import write_state
 from mlops_infra.pod.saving.notices import Notices
 from mlops_infra.pod.saving.peers import Peers
-from mlops_infra.pod.saving.results import Draft, Results
+from mlops_infra.pod.saving.results import Results
 from mlops_infra.pod.saving.retention import differ_notably
 from mlops_infra.pod.saving.uploader import MissingPacksError
 from mlops_infra.pod.saving.watch import PAUSE, Observation, Watch
@@ -74,7 +76,7 @@ class Saver:
 
     def take_first(self, seen: Observation) -> None:
         """Takes a snapshot of the restored files, which supersedes all that an earlier pod may still commit."""
-        self._accept(self.results.draft(seen, is_first=True), seen, is_needed=True)
+        self._accept(take_draft(self.results, seen, is_first=True), seen, is_needed=True)
 
     def start(self) -> None:
         self._thread.start()
@@ -93,7 +95,7 @@ class Saver:
         if self._round is None:
             if self._peers is None and self._is_due(self.watch.latest):
                 seen = self.watch.observe()
-                self._accept(self.results.draft(seen), seen)
+                self._accept(take_draft(self.results, seen), seen)
             elif self._peers and (self._is_due(self.watch.latest) or self._is_wanted_by(self._peers)):
                 self._round = self._take_with(self._peers)
         if self._round is not None:
@@ -157,13 +159,13 @@ class Saver:
         moved = {path for path, now in seen.changed.items() if now.kind == FILE and now != before.changed.get(path)}
         unsettled = {path for path in moved - seen.restless if not seen.stays_open(path)}
         seen = replace(seen, unfinished=seen.unfinished | unsettled)
-        draft = self.results.draft(seen)
+        draft = take_draft(self.results, seen)
         messages = yield from peers.meet(step + 2, unfinished=_ages_of_unfinished(draft, seen))
         ages: dict[str, float] = {}
         for message in messages:
             for path, age in message["unfinished"].items():
                 ages[path] = max(age, ages.get(path, 0))
-        self.results.hold_back(draft, seen, ages)
+        hold_back(self.results, draft, seen, ages)
         self._generation += 1
         self._accept(draft, seen, is_needed=True)
 

@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import BinaryIO, NamedTuple
 
-from mlops_infra.pod.common.masking import secrets_among
+from mlops_infra.pod.common.masking import printed_forms, secrets_among
 from mlops_infra.pod.contract.credentials import GUESSED_TAG, has_secret_value
 from mlops_infra.pod.contract.model_sources import names_in
 from mlops_infra.pod.contract.recipe import Recipe
@@ -64,6 +64,10 @@ def _credentials(recipe: Recipe) -> dict[str, str]:
 
 def secret_values(recipe: Recipe, variables: Mapping[str, str]) -> dict[str, bytes]:
     return secrets_among(secret_names(recipe), {**variables, **_credentials(recipe)})
+
+
+def secrets_in_logs(recipe: Recipe, variables: Mapping[str, str]) -> set[bytes]:
+    return printed_forms(secret_values(recipe, variables).values())
 
 
 def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:
