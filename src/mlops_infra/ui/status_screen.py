@@ -9,6 +9,7 @@ from mlops_infra.app.report.part_status import PartStatus
 from mlops_infra.common.durations import age_text
 from mlops_infra.common.text import count_of
 from mlops_infra.doctor.check import Severity
+from mlops_infra.model.checks.destination import NO_DESTINATION
 from mlops_infra.terminal.console import Style, one_line, table
 from mlops_infra.ui.plan import hosts_text
 from mlops_infra.ui.report import status_text
@@ -21,27 +22,29 @@ _SOON_DAYS = 45
 
 def screen_text(overview: Overview, style: Style) -> str:
     """The parts, the findings, the notes. Hosts that do not respond are among the findings."""
+    found = {one.finding.brief for one in overview.diagnosis.findings}
+    notes = [f"{style.note('note:')} {note}" for note in overview.status.notes if note not in found]
+    below = [*_findings(overview, style), *([""] if notes else []), *notes]
     parts = replace(overview.status, problems=(), notes=())
     lines = [status_text(parts, style, ("nodes", "lb", "etcd")), ""]
     lines += [f"add-ons    {', '.join(_addon(a, style) for a in overview.addons)}"]
     for own in overview.lines.values():
         lines += [f"{'' if number else own.label:11}{line}" for number, line in enumerate(own.lines)]
         lines += ["", *table(own.table, style), ""] if own.table else []
-    lines += [f"expiry     {_certificate(overview, style)}", f"backup     {_backup(overview, style)}"]
+    lines += [f"expiry     {_certificate(overview, style)}", f"backup     {_backup(overview, style, below)}"]
     lines += [f"{'' if n else 'updates':11}{line}" for n, line in enumerate(_updates(overview.updates, style))]
     lines += [status_text(parts, style, ("access",))]
-    found = {one.finding.brief for one in overview.diagnosis.findings}
-    notes = [f"{style.note('note:')} {note}" for note in overview.status.notes if note not in found]
-    return "\n".join([*lines, "", *_findings(overview, style), *([""] if notes else []), *notes])
+    return "\n".join([*lines, "", *below])
 
 
 def part_text(found: PartStatus, style: Style) -> str:
     """One part: its workloads, its pending changes, and the findings of the platform."""
     overview, plan = found.overview, f"`mlops-infra plan --only {found.name}`"
+    below = _findings(overview, style)
     lines = [_addon(one, style) for one in overview.addons]
     lines += [line for own in overview.lines.values() for line in own.lines]
     lines += _updates(overview.updates, style) if found.name == "hosts" else []
-    lines += [f"last backup: {_backup(overview, style)}"] if found.name == "backup" else []
+    lines += [f"last backup: {_backup(overview, style, below)}"] if found.name == "backup" else []
     lines += [] if found.is_on else [f"cluster.yaml does not enable {found.name}."]
     if found.changes is None:
         lines.append(style.warn("It is unknown whether changes are pending (`mlops-infra plan` says why)."))
@@ -49,7 +52,7 @@ def part_text(found: PartStatus, style: Style) -> str:
         lines.append(style.warn(f"{count_of(found.changes, 'change')} pending in this part and what it needs ({plan})"))
     else:
         lines.append("No changes are pending.")
-    return "\n".join([*lines, "", "The whole platform:", *_findings(overview, style)])
+    return "\n".join([*lines, "", "The whole platform:", *below])
 
 
 def watched_text(overview: Overview, style: Style, interval: float) -> str:
@@ -79,7 +82,8 @@ def _certificate(overview: Overview, style: Style) -> str:
     return style.bad(text) if days < 0 else style.warn(text) if days < _SOON_DAYS else text
 
 
-def _backup(overview: Overview, style: Style) -> str:
+def _backup(overview: Overview, style: Style, below: list[str]) -> str:
+    """The last backup, and that a destination is missing unless a finding or a note `below` says so."""
     settings = overview.backup_settings
     if overview.backup is not None:
         last = f"{age_text((overview.at - overview.backup).total_seconds())} ago: {overview.backup_path}"
@@ -87,11 +91,11 @@ def _backup(overview: Overview, style: Style) -> str:
         last = style.warn("none yet (`mlops-infra backup etcd`)")
     else:
         last = style.warn("none yet")
-    if settings.copies:
+    if settings.copies or any(NO_DESTINATION in line for line in below):
         return last
     if settings.nowhere:
         return f"{last}; no destination, as `backup.nowhere` declares"
-    return f"{last}; {style.warn('no destination (`backup.copies`)')}"
+    return f"{last}; {style.warn(NO_DESTINATION)}"
 
 
 def _updates(hosts: tuple[HostUpdates, ...], style: Style) -> list[str]:

@@ -122,7 +122,7 @@ def test_ml_data_is_warned_about_until_it_has_a_scheduled_backup(has_destination
     assert loaded.cluster.backup.schedule.enabled == has_schedule
     hints = [warning.hint for warning in loaded.warnings if "in no backup" in warning.message]
     if not has_destination:
-        assert hints == ["add a destination to `backup.copies`"]
+        assert hints == ["add a destination to `backup.copies`, or for a trial set `backup.nowhere: true`"]
     elif not has_schedule:
         assert hints == ["set `backup.schedule.enabled: true`, then run `mlops-infra up`"]
     else:
@@ -133,7 +133,7 @@ def test_a_file_with_the_ml_services_gets_no_warning_but_about_backups(tmp_path)
     workers = [NewHost(f"w{n}", f"10.0.0.2{n}") for n in (1, 2, 3)]
     given = answers(workers=workers, ml="ml.example.org", gpus=["w1", "10.0.0.23"])
     assert [one.message for one in write_cluster_file(tmp_path / "c.yaml", given) if "ml" in one.path] == [
-        "results, models and images are in no backup"
+        "results, models and images are in no backup, because `backup.copies` has no destination"
     ]
     cluster = load_cluster(tmp_path / "c.yaml").cluster
     assert cluster.ml.tracking and cluster.ml.registry and cluster.ml.queue

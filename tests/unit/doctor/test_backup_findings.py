@@ -10,6 +10,8 @@ from mlops_infra.app.doctor.diagnose import with_backup_choices_as_advice
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.diagnosis import diagnose, wanted_checks
 from mlops_infra.doctor.view import Local
+from mlops_infra.model.checks.cluster import check_backup
+from mlops_infra.model.checks.ml import check_stores_are_saved
 from mlops_infra.terminal.console import Style
 from mlops_infra.ui.status_screen import screen_text
 
@@ -70,12 +72,34 @@ def test_a_bundle_is_advised_only_after_a_destination(backup, is_advised, tmp_pa
     assert ("backup etcd" in screen_text(screen, Style())) == is_advised
 
 
+def warnings(made):
+    return [*check_stores_are_saved(made.cluster), *check_backup(made.cluster)]
+
+
+def status(made, tmp_path):
+    screen = replace(overview(made, tmp_path), diagnosis=diagnosis(made), backup_settings=made.cluster.backup)
+    notes = tuple(warning.message for warning in warnings(made))
+    return screen_text(replace(screen, status=replace(screen.status, notes=notes)), Style())
+
+
 def test_status_does_not_call_unsaved_data_healthy(tmp_path):
-    made = platform({})
-    screen = replace(overview(made, tmp_path), diagnosis=diagnosis(made))
-    screen = replace(screen, status=replace(screen.status, notes=("results, models and images are in no backup",)))
-    shown = screen_text(screen, Style())
+    shown = status(platform({}), tmp_path)
     assert "healthy: no finding" not in shown and shown.count("are in no backup") == 1
+
+
+@pytest.mark.parametrize("more", [{}, {"storage": {"class": "ceph"}}, {"ml": {"queue": True}}])
+@pytest.mark.parametrize("has_schedule", [True, False])
+def test_status_names_a_missing_destination_once(more, has_schedule, tmp_path):
+    shown = status(platform({"schedule": {"enabled": has_schedule}}, **more), tmp_path)
+    assert len([line for line in shown.splitlines() if "no destination" in line or "masters only" in line]) == 1
+
+
+@pytest.mark.parametrize("ml", [{"tracking": True}, {"queue": True}])
+def test_the_one_warning_about_a_missing_destination_names_the_declaration_that_ends_it(ml):
+    nightly = NIGHTLY | {"copies": []}
+    [warning] = warnings(platform(nightly, ml=ml))
+    assert "`backup.nowhere: true`" in warning.hint
+    assert warnings(platform(nightly | {"nowhere": True}, ml=ml)) == []
 
 
 def test_neither_finding_fails_a_restore():

@@ -146,7 +146,7 @@ def test_missing_and_unknown_parts_are_named(sick: Platform, tmp_path: Path) -> 
     sick.api[p.ingress(sick.cluster)] = ABSENT
     shown = screen_text(overview(sick, tmp_path, backup=False), Style())
     assert "ingress not installed" in shown
-    assert "none yet; no destination" in shown
+    assert "none yet; `backup.copies` has no destination" in shown
     assert {a.known for a in addons_of(sick.cluster, Facts())} == {False}
 
 

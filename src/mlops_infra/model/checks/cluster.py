@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 from mlops_infra.model.checks.addons import check_addons, node_ports
 from mlops_infra.model.checks.addresses import check_addresses
 from mlops_infra.model.checks.clear_text import check_secrets
+from mlops_infra.model.checks.destination import NO_DESTINATION, OR_NOWHERE
 from mlops_infra.model.checks.doubts import check_doubts
 from mlops_infra.model.checks.fields import check_fields
 from mlops_infra.model.checks.finding import ConfigFinding, added_later
@@ -17,7 +18,7 @@ from mlops_infra.model.checks.folders import check_folders
 from mlops_infra.model.checks.gpu import check_gpus
 from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.model.checks.kubelet import check_kubelet
-from mlops_infra.model.checks.ml import check_ml, check_stores_are_scheduled
+from mlops_infra.model.checks.ml import check_ml, check_stores_are_scheduled, stores_lack_destination
 from mlops_infra.model.checks.programs import check_programs
 from mlops_infra.model.checks.teams import check_teams
 from mlops_infra.model.checks.text import check_characters
@@ -246,8 +247,9 @@ def check_backup(cluster: Cluster) -> Iterator[ConfigFinding]:
     if cluster.backup.nowhere and saves_nightly:
         message = "`backup.nowhere` is set, but backups go to `backup.copies`"
         yield ConfigFinding(("backup", "nowhere"), message, "remove `backup.nowhere`", warning=True)
-    if cluster.backup.schedule.enabled and not cluster.backup.copies and not cluster.backup.nowhere:
-        message = "scheduled backups are stored on the masters only, and are lost with them"
-        yield ConfigFinding(
-            ("backup", "schedule", "enabled"), message, "add a copy destination to `backup.copies`", warning=True
-        )
+    is_undecided = not cluster.backup.copies and not cluster.backup.nowhere
+    # The warning about the ML stores has the same cause and the same remedy.
+    if cluster.backup.schedule.enabled and is_undecided and not stores_lack_destination(cluster):
+        message = f"scheduled backups are stored on the masters only, and are lost with them, because {NO_DESTINATION}"
+        hint = f"add a destination to `backup.copies`, {OR_NOWHERE}"
+        yield ConfigFinding(("backup", "schedule", "enabled"), message, hint, warning=True)

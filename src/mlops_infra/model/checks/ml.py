@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_network
 
+from mlops_infra.model.checks.destination import NO_DESTINATION, OR_NOWHERE
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.site_stores import check_site_stores
 from mlops_infra.model.cluster import Cluster
@@ -23,6 +24,7 @@ __all__ = [
     "check_stores_are_saved",
     "check_stores_are_scheduled",
     "outdated_store",
+    "stores_lack_destination",
 ]
 
 BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
@@ -105,7 +107,16 @@ def check_stores_are_saved(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Warns if the data of the ML stores cannot be backed up, unless cluster.yaml declares that it needs no backup."""
     if _wants_backups(cluster) and (hint := _missing_for_backups(cluster)):
         keys = ("ml", "tracking" if cluster.ml.tracking else "registry")
-        yield ConfigFinding(keys, f"{cluster.unsaved_ml_data} are in no backup", hint, warning=True)
+        message = f"{cluster.unsaved_ml_data} are in no backup"
+        if stores_lack_destination(cluster):
+            message += f", because {NO_DESTINATION}"
+            hint += f", {OR_NOWHERE}"
+        yield ConfigFinding(keys, message, hint, warning=True)
+
+
+def stores_lack_destination(cluster: Cluster) -> bool:
+    """Whether the ML stores could be backed up, but cluster.yaml has neither a destination nor `backup.nowhere`."""
+    return _wants_backups(cluster) and cluster.storage.is_ours and not cluster.backup.copies
 
 
 def check_stores_are_scheduled(cluster: Cluster) -> Iterator[ConfigFinding]:
