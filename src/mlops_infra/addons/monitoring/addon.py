@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.ingress.names import node_url, web_url
+from mlops_infra.addons.monitoring.access import closed_node_ports, programs_with_login
 from mlops_infra.addons.monitoring.alertmanager import secret_name
 from mlops_infra.addons.monitoring.grafana import CLAIMS, LOG_PLUGIN, PINNED_PLUGIN_FROM
 from mlops_infra.addons.monitoring.host_exporters import balancer_exporter, master_exporter, no_balancer_exporter
@@ -96,10 +97,8 @@ class Monitoring(RunsOnHosts, UsesPorts, HasInputs, GuardsPlans, HasWebPages, Is
 
     def ports(self, cluster: Cluster, role: str) -> Iterable[HostPort]:
         yield HostPort("scraped", 9100, must_be_free=True)
-        if cluster.ingress.closes_plain_http or not cluster.has_monitoring_login:
-            yield HostPort("page", cluster.monitoring.prometheus.node_port, "Prometheus")
-        if cluster.ingress.closes_plain_http:
-            yield HostPort("page", cluster.monitoring.grafana.node_port, "Grafana")
+        for program, port in closed_node_ports(cluster).items():
+            yield HostPort("page", port, program.capitalize())
 
     def scraped_ports(self, cluster: Cluster, role: str) -> Iterable[int]:
         return metrics_ports(cluster, role)
@@ -140,7 +139,7 @@ class Monitoring(RunsOnHosts, UsesPorts, HasInputs, GuardsPlans, HasWebPages, Is
         return prometheus_findings(site, parts)
 
     def subdomains(self, cluster: Cluster) -> Iterable[str]:
-        return ("grafana", "prometheus", "alertmanager") if cluster.has_monitoring_login else ("grafana",)
+        return programs_with_login(cluster)
 
     def links(self, cluster: Cluster) -> Mapping[str, tuple[str, str]]:
         grafana = web_url(cluster, "grafana") or node_url(cluster, cluster.monitoring.grafana.node_port)

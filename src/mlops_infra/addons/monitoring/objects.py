@@ -10,6 +10,7 @@ import hmac
 from typing import Any
 
 from mlops_infra.addons.ingress.names import ingress_for, until_ingresses_are_accepted
+from mlops_infra.addons.monitoring.access import address_fields
 from mlops_infra.addons.monitoring.alertmanager import alertmanager_config, proxy_variables
 from mlops_infra.addons.monitoring.grafana import database_copies, grafana_objects
 from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
@@ -61,7 +62,10 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
     config, url = alertmanager_config(cluster, given.secrets), protected_url(cluster, "alertmanager")
     proxy = proxy_variables(cluster, given.secrets)
     mark = _mark(context, config)
-    alertmanager = manifests("monitoring/alertmanager", cluster, config=config, url=url, mark=mark, proxy=proxy)
+    address = address_fields(cluster, "alertmanager")
+    alertmanager = manifests(
+        "monitoring/alertmanager", cluster, config=config, url=url, mark=mark, proxy=proxy, address=address
+    )
     objects = [namespace(NAMESPACE, privileged=True)]
     if has_login:
         objects.append(login_secret(cluster, given.login, context.stats_password))

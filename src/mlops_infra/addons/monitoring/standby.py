@@ -6,9 +6,10 @@ lacks what was measured before it was added.
 
 from __future__ import annotations
 
+from mlops_infra.addons.monitoring.access import address_fields
 from mlops_infra.addons.monitoring.login import NAMESPACE
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import Manifest, balanced, labels, web_service
+from mlops_infra.phases.addon.objects import Manifest, labels, web_service
 from mlops_infra.phases.addon.placement import away_from
 
 __all__ = ["entry_services", "instances"]
@@ -23,9 +24,7 @@ def instances(cluster: Cluster, name: str, others: list[str]) -> dict[str, Manif
 def entry_services(cluster: Cluster, name: str, program: str, port: int, node_port: int) -> tuple[Manifest, ...]:
     """The Service `name` with a node port, and `name`-lb with a MetalLB address."""
     proxy: Manifest = {"selector": labels("failover"), "target": program} if cluster.has_monitoring_standby else {}
-    has_https_name = program == "grafana" or cluster.has_monitoring_login
-    is_closed = has_https_name and cluster.ingress.closes_plain_http
-    address = balanced(cluster, cluster.monitoring.allow_from, is_closed=is_closed)
+    address = address_fields(cluster, program)
     return (
         web_service(name, NAMESPACE, program, port, node_port=node_port, **proxy),
         web_service(f"{name}-lb", NAMESPACE, program, port, **proxy, **address),

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.addons.ingress.names import web_url
+from mlops_infra.addons.monitoring.access import closed_node_ports, is_https_only
 from mlops_infra.addons.monitoring.login import GRAFANA_PASSWORD
 from mlops_infra.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.addons.monitoring.queries import (
@@ -122,7 +123,7 @@ def state_of(cluster: Cluster, facts: Facts, responses: tuple[Any, ...]) -> Moni
     up, firing = active_targets(responses[0]), samples(responses[1])
     nodes = cluster.pod_nodes
     ports = [p["nodePort"] for s in ours if s["spec"].get("type") == "NodePort" for p in s["spec"]["ports"]]
-    if cluster.ingress.closes_plain_http and cluster.security.has_firewall:
+    if cluster.security.has_firewall and set(ports).issubset(closed_node_ports(cluster).values()):
         ports = []
     return MonitoringState(
         known=True,
@@ -161,11 +162,9 @@ def _parts(facts: Facts) -> Iterable[Part]:
 def _open_addresses(cluster: Cluster, services: Iterable[Item]) -> dict[str, str]:
     """Returns MetalLB's addresses, without those that admit only the hosts because the program has an HTTPS name."""
     addresses = _addresses(services)
-    if not cluster.ingress.closes_plain_http or cluster.monitoring.allow_from:
+    if cluster.monitoring.allow_from:
         return addresses
-    if cluster.has_monitoring_login:
-        return {}
-    return {name: url for name, url in addresses.items() if name != "Grafana"}
+    return {name: url for name, url in addresses.items() if not is_https_only(cluster, name.lower())}
 
 
 def _addresses(services: Iterable[Item]) -> dict[str, str]:
