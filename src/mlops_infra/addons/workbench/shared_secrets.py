@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import time
 from collections.abc import Mapping
@@ -129,7 +128,7 @@ class Namespace:
         data: dict[str, str | None] = {}
         for caller in keys.callers_of(secret["data"]):
             data[keys.entry_of(caller, is_old=True)] = secret["data"].get(keys.entry_of(caller)) if keeps_old else None
-            data[keys.entry_of(caller)] = base64.b64encode(keys.new_key().encode()).decode()
+            data[keys.entry_of(caller)] = keys.new_encoded_key()
         patch = keys.change_patch(dict(secret), data)
         self._patch(f"secret/serve-{endpoint.name}", patch)
         note_revoked(self.admin.platform.context.site, keys.withdrawn_ids(patch["metadata"].get("annotations", {})))

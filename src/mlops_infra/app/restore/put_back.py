@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -116,7 +115,7 @@ def _without_withdrawn_keys(saved: SavedObject, present: Iterable[SavedObject], 
     data = {entry: key for entry, key in saved.content["data"].items() if endpoint_keys.key_id(key) not in withdrawn}
     if endpoint_keys.DEFAULT_ENTRY not in data:
         # An endpoint always has a default key.
-        new_key = base64.b64encode(endpoint_keys.new_key().encode()).decode()
+        new_key = endpoint_keys.new_encoded_key()
         data[endpoint_keys.DEFAULT_ENTRY] = live.get("data", {}).get(endpoint_keys.DEFAULT_ENTRY, new_key)
     metadata = dict(saved.content["metadata"])
     if recorded:

@@ -6,7 +6,6 @@ those of revoked grants: on the workstation and at the copy destinations.
 
 from __future__ import annotations
 
-import base64
 import json
 import time
 from collections.abc import Collection, Mapping
@@ -69,7 +68,7 @@ def _withdraw(platform: Platform, secret: Mapping[str, Any], entries: Collection
     changes: dict[str, str | None] = dict.fromkeys(entries)
     if keys.DEFAULT_ENTRY in changes:
         # An endpoint always has a default key.
-        changes[keys.DEFAULT_ENTRY] = base64.b64encode(keys.new_key().encode()).decode()
+        changes[keys.DEFAULT_ENTRY] = keys.new_encoded_key()
     name = Object(secret).name
     namespace = secret["metadata"]["namespace"]
     endpoint = name.removeprefix("serve-")

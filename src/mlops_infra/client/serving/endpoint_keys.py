@@ -43,7 +43,7 @@ class Keys:
 
     def create(self) -> bool:
         """Gives a new endpoint its default key. Returns False if it has keys already."""
-        labels, data = {ENDPOINT: self._endpoint}, {keys.DEFAULT_ENTRY: _encoded(keys.new_key())}
+        labels, data = {ENDPOINT: self._endpoint}, {keys.DEFAULT_ENTRY: keys.new_encoded_key()}
         try:
             self._session.api("POST", "secrets", manifest("Secret", f"serve-{self._endpoint}", labels, data=data))
         except ExistsError:

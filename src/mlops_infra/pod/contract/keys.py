@@ -24,6 +24,11 @@ def new_key() -> str:
     return secrets.token_hex(24)
 
 
+def new_encoded_key() -> str:
+    """Returns a new key as the `data` of a Secret has it."""
+    return base64.b64encode(new_key().encode()).decode()
+
+
 def entry_of(caller: str, *, is_old: bool = False) -> str:
     """Returns the Secret's entry for a caller's key, or for the one that this has replaced."""
     if is_old:
