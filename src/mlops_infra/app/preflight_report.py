@@ -14,7 +14,6 @@ from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import Request, selected_phases
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.guards import downgrade_findings
-from mlops_infra.app.site.record import PROBES as RECORD_PROBES
 from mlops_infra.app.site.signing_keys import fetch_document
 from mlops_infra.app.status import orphans_of
 from mlops_infra.core import API, Facts, HostProblem, Phase, Plan, Probe
@@ -33,6 +32,7 @@ from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.docker import DOCKER_PROBES
 from mlops_infra.phases.preflight.own_firewall import declined_findings, unnamed_node_findings
 from mlops_infra.phases.preflight.repositories import repository_findings
+from mlops_infra.phases.record_probes import PROBES as RECORD_PROBES
 from mlops_infra.phases.running_versions import CONTAINERD, version_probes
 from mlops_infra.phases.user_addons.resources import BROKEN
 

@@ -8,7 +8,6 @@ from typing import Any
 
 from mlops_infra.app.site.generated import STATS_PASSWORD
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
-from mlops_infra.app.site.record import PROBES as RECORD_PROBES
 from mlops_infra.app.site.record import record_of
 from mlops_infra.core import (
     API,
@@ -35,6 +34,7 @@ from mlops_infra.phases.earlier_operators import IN_NAMESPACES
 from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe
 from mlops_infra.phases.lb.phase import BACKENDS, DISABLED, PROXIED
 from mlops_infra.phases.lifecycle.outage import maintained
+from mlops_infra.phases.record_probes import PROBES as RECORD_PROBES
 
 __all__ = ["Backend", "Balancer", "Member", "Node", "Status", "orphans_of", "status_of", "status_probes"]
 

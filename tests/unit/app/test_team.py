@@ -29,7 +29,7 @@ from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, k
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.difference import difference
 from mlops_infra.app.site.guards import downgrade_findings
-from mlops_infra.app.site.record import BACKUP_FILES, CONFIG_FILES, FORMAT_FILE, PROBES, SECRETS, Record, ask_masters
+from mlops_infra.app.site.record import BACKUP_FILES, CONFIG_FILES, Record, ask_masters
 from mlops_infra.app.site.staleness import why_not_prune
 from mlops_infra.app.up import Converge
 from mlops_infra.cli import main as cli
@@ -42,6 +42,7 @@ from mlops_infra.engine.run import Engine
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.phases.backup import RECIPIENTS, backup_phase
 from mlops_infra.phases.record import DIRECTORY, record_phase
+from mlops_infra.phases.record_probes import FORMAT_FILE, PROBES, SECRETS
 from mlops_infra.phases.running_versions import CONTAINERD, WORKLOADS, running_versions
 from mlops_infra.resources import ApiObjects, File, Packages
 from mlops_infra.testing import FakeTransport

@@ -281,7 +281,7 @@ def lost_disks(make_site, monkeypatch):
         monkeypatch.setattr(run_restore, "apply_restore", restore_etcd)
         # The vault is only a stand-in on the hosts. The workstation would ask Amazon's S3.
         monkeypatch.setattr(run_restore, "read_revocations", lambda _: (frozenset(), ()))
-        monkeypatch.setattr(run_restore, "recover_generated", lambda *_: None)
+        monkeypatch.setattr(run_restore, "recover_generated", lambda *_: {})
         monkeypatch.setattr(run_restore, "recover", lambda _, empty: (empty, ()))
         monkeypatch.setattr(run_restore, "_prove", lambda *_: SimpleNamespace(exit_code=ExitCode.DONE))
         return site

@@ -19,8 +19,9 @@ from mlops_infra.app.backup.create import NewBundle, StepTimer, back_up_etcd, ta
 from mlops_infra.app.backup.store import bundles, new_name, staged
 from mlops_infra.app.site.backup_keys import export_key, identities, key_path, key_state, new_key
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import PROBES, RECIPIENT, digest_of
+from mlops_infra.app.site.record import digest_of
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError, UsageError
+from mlops_infra.phases.record_probes import PROBES, RECIPIENT
 from mlops_infra.transport.errors import LinkLost, Refused
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

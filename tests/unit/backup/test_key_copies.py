@@ -12,11 +12,10 @@ from backup_site import open_demo
 from mlops_infra.app.doctor.diagnose import workstation_state
 from mlops_infra.app.site import physical_disks
 from mlops_infra.app.site.backup_keys import ensure_key, key_state, new_key
-from mlops_infra.app.site.key_copies import COPIED_KEYS
-from mlops_infra.app.site.record import RECIPIENT
 from mlops_infra.cli.main import run
 from mlops_infra.core import Facts
 from mlops_infra.phases.record import DIRECTORY
+from mlops_infra.phases.record_probes import COPIED_KEYS, RECIPIENT
 from mlops_infra.testing import FakeTransport
 from mlops_infra.transport import Reply
 

@@ -10,6 +10,7 @@ from mlops_infra.app.backup.chosen import identities_of
 from mlops_infra.app.backup.encrypt import Encryptor
 from mlops_infra.app.backup.newest import bundle_to_drill, bundle_to_restore
 from mlops_infra.app.inputs.site_files import site_files
+from mlops_infra.app.restore.recover_site import recover_generated
 from mlops_infra.app.restore.volumes_password import recover_volumes_password
 from mlops_infra.app.site.backup_keys import ensure_key, key_path, recipients
 from mlops_infra.app.site.context import open_site
@@ -138,8 +139,8 @@ def test_a_password_that_a_mistaken_up_has_generated_gives_way_to_that_of_the_bu
         "here", "20260901", files={"hosts/m2/var/lib/mlops-infra/secrets.json": b'{"backup-volumes": "right"}'}
     )
     keep(site, site.secrets / "backup-volumes", "mistaken\n")
-    plan = SimpleNamespace(bundle=bundle, keys=places.keys, manifest=SimpleNamespace(host="m2"), token="t")
-    recover_volumes_password(plan, site, lambda _: None)
+    secrets = recover_generated(bundle, places.keys, SimpleNamespace(host="m2", files={}), site)
+    recover_volumes_password(secrets, "t", site, lambda _: None)
     assert (site.secrets / "backup-volumes").read_text() == "right\n"
     assert (site.directory / "secrets-before-t/backup-volumes").read_text() == "mistaken\n"
 

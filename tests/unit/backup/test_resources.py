@@ -26,9 +26,9 @@ from mlops_infra.app.restore import put_back as putting_back
 from mlops_infra.app.restore.put_back import PutBack
 from mlops_infra.app.site.backup_keys import identities, key_path, new_key
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import RECIPIENT
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
+from mlops_infra.phases.record_probes import RECIPIENT
 from mlops_infra.pod.contract import keys
 from mlops_infra.pod.contract.endpoints import ENDPOINT
 from mlops_infra.testing import FakeTransport

@@ -16,7 +16,6 @@ from mlops_infra.addons.monitoring.state import CLAIMS, DAEMON_SETS, DEPLOYMENTS
 from mlops_infra.addons.monitoring.view import alert_test_shape, alert_test_text, state_shape, state_text
 from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.record import PROBES, SECRETS
 from mlops_infra.app.storage import CLAIMS as ALL_CLAIMS
 from mlops_infra.app.storage import CLASSES, VOLUMES
 from mlops_infra.app.storage import state_of as storage_state
@@ -24,6 +23,7 @@ from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.core import ABSENT, Facts
 from mlops_infra.errors import ConfigError, ExitCode
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.record_probes import PROBES, SECRETS
 from mlops_infra.terminal.console import Style
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.facts import scripted

@@ -26,7 +26,7 @@ from mlops_infra.app.inputs.site_files import site_files
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.backup_keys import KeyState, ensure_key, identities, key_path, key_state
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import CONFIG_FILES, SECRETS, Record, ask_masters
+from mlops_infra.app.site.record import CONFIG_FILES, Record, ask_masters
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.app.site.staleness import doubt_about, why_not_prune
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError, UsageError
@@ -42,6 +42,7 @@ from mlops_infra.operations.etcd_snapshot import (
     read_member,
     snapshot_payload,
 )
+from mlops_infra.phases.record_probes import SECRETS
 from mlops_infra.transport import Session, Transport
 from mlops_infra.transport.errors import explain
 

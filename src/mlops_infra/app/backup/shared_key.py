@@ -8,10 +8,11 @@ from typing import Any
 
 from mlops_infra.app.site.backup_keys import recipients
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import BACKUP_FILES, RECIPIENT, Record
+from mlops_infra.app.site.record import BACKUP_FILES, Record
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.engine.connect import in_threads
 from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.phases.record_probes import RECIPIENT
 from mlops_infra.transport import Transport
 
 __all__ = ["shared_recipients"]

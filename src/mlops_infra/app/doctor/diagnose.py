@@ -11,14 +11,13 @@ from typing import Any
 
 from mlops_infra.app.backup.store import bundles, directory_of
 from mlops_infra.app.doctor.history import Comparison, compare, load, save
-from mlops_infra.app.platform import Platform, ProbesByHost, merged
+from mlops_infra.app.platform import Platform, ProbesByHost
 from mlops_infra.app.platform.surveying import Survey, survey_platform
 from mlops_infra.app.site.backup_keys import key_state
-from mlops_infra.app.site.key_copies import KEY_PROBES, lone_key
+from mlops_infra.app.site.key_copies import lone_key
 from mlops_infra.core import API, Facts, Phase, Plan, Probe
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import Check, checks_by_id
-from mlops_infra.doctor.checks.backup import KEY_CHECKS
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis, closure, diagnose, wanted_checks
 from mlops_infra.doctor.outside import query_all, targets
 from mlops_infra.doctor.view import KnownBackup, Local, View
@@ -112,8 +111,6 @@ def examine(
     chosen = [table[i] for i in table if i in closure(table, wanted if wanted is not None else table)]
     probes = probes_of(cluster, chosen)
     probes |= {who: probes.get(who, frozenset()) | added for who, added in (more or {}).items()}
-    if any(check.id in KEY_CHECKS for check in chosen):
-        probes = merged(probes, {master.name: KEY_PROBES for master in cluster.hosts.masters})
     with ThreadPoolExecutor(1, thread_name_prefix="outside") as pool:
         outside = pool.submit(query_all, targets(cluster) if any(c.outside for c in chosen) else ())
         survey = _survey(platform, probes, plan=any(c.plan for c in chosen))

@@ -17,8 +17,7 @@ from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
 from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.notes import notes_of
-from mlops_infra.app.site.record import FORMAT_FILE, Record, record_of
-from mlops_infra.app.site.record import PROBES as RECORD_PROBES
+from mlops_infra.app.site.record import Record, record_of
 from mlops_infra.app.site.recorded_values import recorded_values, trusts_masters
 from mlops_infra.app.site.running_values import is_noted_for_file, note_values, noted_values
 from mlops_infra.app.site.ssh_targets import targets, transport_of
@@ -42,6 +41,8 @@ from mlops_infra.phases.foreign_work import foreign_work_in, foreign_work_probe
 from mlops_infra.phases.lifecycle.upgrade import without_runtime
 from mlops_infra.phases.preflight.checks import PreflightFinding
 from mlops_infra.phases.programs import install_phases
+from mlops_infra.phases.record_probes import FORMAT_FILE
+from mlops_infra.phases.record_probes import PROBES as RECORD_PROBES
 from mlops_infra.transport.ssh import SshTransport
 
 __all__ = [

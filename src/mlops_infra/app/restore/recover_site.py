@@ -11,11 +11,13 @@ from typing import Any
 from mlops_infra.app.backup.bundle import Manifest, extract, verify
 from mlops_infra.app.restore.bundled_values import bundled_values, value_files
 from mlops_infra.app.site.backup_keys import key_path, note_copy, write_new
-from mlops_infra.app.site.record import RECIPIENT, SECRETS, digest_of, secrets_in
+from mlops_infra.app.site.record import digest_of, secrets_in
 from mlops_infra.app.site.running_values import note_values
 from mlops_infra.app.site.secrets import keep
+from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.site import Site
+from mlops_infra.phases.record_probes import RECIPIENT, SECRETS
 
 __all__ = ["Recovered", "is_config_of", "recover_generated", "recover_site"]
 
@@ -63,20 +65,22 @@ def recover_site(bundle: Path, key_files: Sequence[Path], identities: Sequence[A
     return Recovered(manifest.cluster.name, tuple(written))
 
 
-def recover_generated(bundle: Path, identities: Sequence[Any], manifest: Manifest, site: Site) -> None:
+def recover_generated(bundle: Path, identities: Sequence[Any], manifest: Manifest, site: Site) -> dict[str, Secret]:
     """Gives this workstation the generated secrets and the platform's public backup key, where it lacks them: the
-    masters that had them may be lost."""
+    masters that had them may be lost. Returns the bundle's secrets by their names."""
     secrets, recipient = (f"hosts/{manifest.host}{one.path}" for one in (SECRETS, RECIPIENT))
     found = extract(bundle, identities, lambda name: name in (secrets, recipient))
+    bundled = secrets_in(found.get(secrets, b"").decode("utf-8", "replace"))
     texts = {
         site.secrets / name: secret.reveal() + "\n"
-        for name, secret in secrets_in(found.get(secrets, b"").decode("utf-8", "replace")).items()
+        for name, secret in bundled.items()
         if f"cluster/secrets/{name}" in manifest.files and "/" not in name
     }
     texts[site.recipient] = found.get(recipient, b"").decode("utf-8", "replace")
     for path, text in texts.items():
         if text and not path.exists():
             keep(site, path, text)
+    return bundled
 
 
 def is_config_of(manifest: Manifest, site: Site) -> bool:

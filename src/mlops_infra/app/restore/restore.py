@@ -42,7 +42,7 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.difference import difference
 from mlops_infra.app.site.generated import VOLUMES_PASSWORD
 from mlops_infra.app.site.guards import format_findings
-from mlops_infra.app.site.record import FORMAT_FILE, format_in
+from mlops_infra.app.site.record import format_in
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.common.waiting import attempts
 from mlops_infra.core import Phase
@@ -59,6 +59,7 @@ from mlops_infra.operations.restore import STATE, Master, Restore, emptied_comma
 from mlops_infra.phases.kubeadm.config import init_yaml
 from mlops_infra.phases.programs import restore_phases
 from mlops_infra.phases.record import CONFIG_COPY
+from mlops_infra.phases.record_probes import FORMAT_FILE
 from mlops_infra.phases.user_pods import POLICY
 from mlops_infra.transport import Session, Transport
 

@@ -163,9 +163,9 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         platform = platform.with_context(context, restores=True, running=planned.values)
         # If the restore is interrupted, rebuilt masters have no record yet.
         note_values(context.site, planned.values)
-        recover_generated(planned.bundle, planned.keys, planned.manifest, context.site)
+        secrets = recover_generated(planned.bundle, planned.keys, planned.manifest, context.site)
         if planned.may_be_to_bare_hosts:
-            recover_volumes_password(planned, context.site, person.note)
+            recover_volumes_password(secrets, planned.token, context.site, person.note)
         if context.cluster.workbench.enabled:
             note_withdrawn_keys(platform)
         if self.accepts_stale_file(platform, planned):

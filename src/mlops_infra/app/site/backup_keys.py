@@ -18,9 +18,9 @@ from mlops_infra.model.site import Site
 
 __all__ = [
     "KeyState",
-    "copied_keys",
     "ensure_key",
     "export_key",
+    "has_spare",
     "identities",
     "key_path",
     "key_state",
@@ -40,12 +40,7 @@ class KeyState:
     public: str | None
     exported: str | None
     others: tuple[str, ...]
-    has_copy: bool = False
-    """Whether the key was exported to a place other than its own disk."""
-
-    @property
-    def is_safe(self) -> bool:
-        return self.has_copy or bool(self.others)
+    is_safe: bool = False
 
 
 def key_path(site: Site) -> Path:
@@ -80,6 +75,11 @@ def note_copy(site: Site, copy: Path | None) -> str:
     return public
 
 
+def has_spare(cluster: Cluster, site: Site, public: str | None) -> bool:
+    """Whether this workstation knows of a second copy of a key, or of another key that opens the backups."""
+    return public in copied_keys(site) or any(recipient != public for recipient in cluster.backup.recipients)
+
+
 def key_state(cluster: Cluster, site: Site) -> KeyState:
     """The state of the keys. Creates none."""
     path = key_path(site)
@@ -89,7 +89,7 @@ def key_state(cluster: Cluster, site: Site) -> KeyState:
         public = next((ln.partition("public key:")[2].strip() for ln in lines if "public key:" in ln), "")
     exported = _export_record(site).read_text("utf-8").strip() if _export_record(site).is_file() else None
     others = tuple(r for r in cluster.backup.recipients if r != public)
-    return KeyState(path, public, exported, others, public in copied_keys(site))
+    return KeyState(path, public, exported, others, has_spare(cluster, site, public))
 
 
 def new_key() -> tuple[str, Secret]:

@@ -5,27 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import closing
 from shlex import quote
-from typing import Any
 
-from mlops_infra.app.site.backup_keys import copied_keys, key_state
+from mlops_infra.app.site.backup_keys import has_spare, key_state
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import recorded_key
-from mlops_infra.app.site.record import PROBES, record_of
+from mlops_infra.app.site.record import record_of
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.core import Facts, Probe, ReadText
+from mlops_infra.core import Facts
 from mlops_infra.engine.connect import in_threads
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
-from mlops_infra.phases.record import DIRECTORY
+from mlops_infra.phases.record_probes import COPIED_KEYS
 from mlops_infra.transport import Transport
 
-__all__ = ["COPIED_KEYS", "KEY_PROBES", "lone_key", "note_copy_on_masters"]
-
-COPIED_KEYS = ReadText(f"{DIRECTORY}/copied-keys")
-"""The public keys whose private key has a second copy, one on each line."""
-KEY_PROBES: frozenset[Probe[Any]] = PROBES | {COPIED_KEYS}
-"""What `lone_key` needs from each master."""
+__all__ = ["lone_key", "note_copy_on_masters"]
 
 
 def lone_key(cluster: Cluster, site: Site, facts: Mapping[str, Facts]) -> str:
@@ -34,10 +28,10 @@ def lone_key(cluster: Cluster, site: Site, facts: Mapping[str, Facts]) -> str:
     Otherwise, and while the platform has no key, it is empty. `facts` are the answers to KEY_PROBES, by host.
     """
     key = recorded_key(site, record_of(cluster, facts)) or key_state(cluster, site).public
-    if not key or any(recipient != key for recipient in cluster.backup.recipients):
+    if not key or has_spare(cluster, site, key):
         return ""
     on_masters = (noted for answers in facts.values() for noted in (answers.value(COPIED_KEYS) or "").split())
-    if key in copied_keys(site) or key in on_masters:
+    if key in on_masters:
         return ""
     return key
 

@@ -11,32 +11,36 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from itertools import groupby
-from typing import Any
 
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.running_values import values_in
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret, Stat
+from mlops_infra.core import ABSENT, Facts, ReadText, Secret
 from mlops_infra.engine.failed_reads import FailedReads, failed_reads
 from mlops_infra.engine.manifest import read_manifest
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
+from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
-from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.omitted import Values
-from mlops_infra.phases.backup import DUMP_RECIPIENTS, RECIPIENTS
-from mlops_infra.phases.record import CONFIG_COPY, DIRECTORY, VALUES_COPY
+from mlops_infra.phases.record_probes import (
+    CONFIG,
+    DUMP_KEYS,
+    ENCRYPTION_KEY,
+    FORMAT_FILE,
+    LOG,
+    PROBES,
+    RECIPIENT,
+    SECRETS,
+    TIMER_KEYS,
+    VALUES,
+)
 from mlops_infra.transport import Transport
 
 __all__ = [
     "BACKUP_FILES",
     "CONFIG_FILES",
-    "FORMAT_FILE",
-    "PROBES",
-    "RECIPIENT",
-    "SECRETS",
-    "VALUES",
     "Applied",
     "Record",
     "ask_masters",
@@ -46,34 +50,9 @@ __all__ = [
     "secrets_in",
 ]
 
-SECRETS = ReadText(f"{DIRECTORY}/secrets.json")
-RECIPIENT = ReadText(f"{DIRECTORY}/recipient")
-_CONFIG = ReadText(CONFIG_COPY, 4 << 20)
-VALUES = ReadText(VALUES_COPY)
-_ENCRYPTION_KEY = Stat(ENCRYPTION_FILE)
-_LOG = ReadText(f"{DIRECTORY}/applied.log")
-FORMAT_FILE = ReadText(f"{DIRECTORY}/format")
-_TIMER = ReadText(RECIPIENTS)
-_DUMPS = ReadText(DUMP_RECIPIENTS)
-PROBES: frozenset[Probe[Any]] = frozenset(
-    {
-        SECRETS,
-        RECIPIENT,
-        _CONFIG,
-        VALUES,
-        _LOG,
-        FORMAT_FILE,
-        _TIMER,
-        _DUMPS,
-        _ENCRYPTION_KEY,
-        MANIFEST,
-        ADMIN_KUBECONFIG,
-    }
-)
-"""For each master."""
-CONFIG_FILES = (_CONFIG, _LOG)
+CONFIG_FILES = (CONFIG, LOG)
 """The files that show which cluster.yaml is the current one."""
-BACKUP_FILES = (RECIPIENT, _TIMER, _DUMPS, _CONFIG)
+BACKUP_FILES = (RECIPIENT, TIMER_KEYS, DUMP_KEYS, CONFIG)
 """The files that name the keys for which a backup is encrypted."""
 _LINE = re.compile(r"^(-|\d[\dT:.-]+Z) ([0-9a-f]{64}) ?(.*)$", re.MULTILINE)
 _PUBLIC_KEY = re.compile(r"\bage1[0-9a-z]{58}\b")
@@ -145,13 +124,13 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
     names = [master.name for master in cluster.hosts.masters]
     ours = {n: facts[n] for n in names if n in facts and _is_of(cluster, facts[n])}
     newest = sorted(ours.values(), key=lambda one: max((entry.time for entry in _log(one)), default=""), reverse=True)
-    configs = [text for one in newest if (text := one.value(_CONFIG))]
-    scheduled = next((keys for one in newest if (keys := _keys(one, _TIMER) or _keys(one, _DUMPS))), ())
+    configs = [text for one in newest if (text := one.value(CONFIG))]
+    scheduled = next((keys for one in newest if (keys := _keys(one, TIMER_KEYS) or _keys(one, DUMP_KEYS))), ())
     # A timer's list begins with the platform's own key, in all releases.
-    own = [key for one in newest for key in (*_keys(one, _TIMER), *_keys(one, _DUMPS), *_keys(one, RECIPIENT))]
+    own = [key for one in newest for key in (*_keys(one, TIMER_KEYS), *_keys(one, DUMP_KEYS), *_keys(one, RECIPIENT))]
     named = _PUBLIC_KEY.findall(re.sub("#.*", "", configs[0])) if configs else ()
     unread = {name: failed for name, one in ours.items() if (failed := failed_reads(one, PROBES & one.keys()))}
-    is_whole = any(one.value(_CONFIG) for name, one in ours.items() if name not in unread)
+    is_whole = any(one.value(CONFIG) for name, one in ours.items() if name not in unread)
     copies = [values_in(one.value(VALUES) or "") for one in newest if VALUES in one and one.answer(VALUES) != ABSENT]
     values = next(filter(None, copies), None)
     return Record(
@@ -166,7 +145,7 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
         {} if is_whole else unread,
         values,
         bool(copies) and values is None,
-        any(one.value(_ENCRYPTION_KEY) for one in newest),
+        any(one.value(ENCRYPTION_KEY) for one in newest),
     )
 
 
@@ -228,7 +207,7 @@ def _keys(facts: Facts, file: ReadText) -> tuple[str, ...]:
 def _log(facts: Facts) -> list[Applied]:
     return [
         Applied(time.strip("-"), digest, "".join(filter(str.isprintable, who)))
-        for time, digest, who in _LINE.findall(facts.value(_LOG) or "")
+        for time, digest, who in _LINE.findall(facts.value(LOG) or "")
     ]
 
 

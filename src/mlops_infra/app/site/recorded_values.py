@@ -6,12 +6,13 @@ from contextlib import closing
 from pathlib import Path
 
 from mlops_infra.app.site.context import SiteContext, open_site
-from mlops_infra.app.site.record import VALUES, Record, ask_masters
+from mlops_infra.app.site.record import Record, ask_masters
 from mlops_infra.app.site.running_values import note_values, noted_values, starting_values
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
 from mlops_infra.migrations.unrecorded_values import earlier_values
 from mlops_infra.model.omitted import Values
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.record_probes import VALUES
 
 __all__ = ["open_running_site", "recorded_values", "trusts_masters", "unknown_values"]
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 from itertools import chain
+from typing import Any
 
 from mlops_infra.common.durations import age_text
-from mlops_infra.core import Command
+from mlops_infra.core import Command, Probe
 from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
 from mlops_infra.doctor.evidence.masters import master_lines
@@ -15,14 +16,14 @@ from mlops_infra.doctor.probes import OBJECTS, control_plane_of_masters
 from mlops_infra.doctor.view import KnownBackup, View
 from mlops_infra.model.checks.ml import check_stores_are_saved, check_stores_are_scheduled
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT
+from mlops_infra.phases.record_probes import KEY_PROBES
 from mlops_infra.phases.volumes import LEFT_OUT, METRICS, SINCE, UNIT
 
-__all__ = ["KEY_CHECKS", "newest_backup"]
+__all__ = ["newest_backup"]
 
-KEY_CHECKS = ("backup.keycopy", "backup.key")
-"""The checks that read what the workstation and the masters know of the backup key."""
 _ADD_DESTINATION = "add a destination below `backup.copies` in cluster.yaml, then mlops-infra up"
 
 _SUCCESS, _FAILURE, _MISSING = "last_success_timestamp_seconds", "last_failure_timestamp_seconds", "missing_copies"
@@ -176,7 +177,11 @@ def _only_here(view: View, _: str) -> Verdict:
     )
 
 
-@Check.named("backup.keycopy", Severity.WARNING, scope="cluster")
+def _key_notes_of_masters(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+    return KEY_PROBES if cluster.role(host.name) == "master" else frozenset()
+
+
+@Check.named("backup.keycopy", Severity.WARNING, scope="cluster", needs=_key_notes_of_masters)
 def _key_copy(view: View, _: str) -> Verdict:
     """Could the backups of the ML stores be decrypted without one workstation? Their key needs a second copy: an export
     to another disk, a terminal or a program, or a further key in `backup.recipients`. The masters note each export, so
@@ -184,7 +189,7 @@ def _key_copy(view: View, _: str) -> Verdict:
     return _lone_key(view) if _needs_key_copy(view.cluster) else OK
 
 
-@Check.named("backup.key", Severity.WARNING, scope="cluster", advice=True)
+@Check.named("backup.key", Severity.WARNING, scope="cluster", needs=_key_notes_of_masters, advice=True)
 def _key(view: View, _: str) -> Verdict:
     """Could the backups be decrypted without the workstation? The same as backup.keycopy, as advice for a platform that
     has no ML stores, or declares that they need no backup."""
