@@ -11,6 +11,7 @@ import pytest
 
 from mlops_infra.client import main
 from mlops_infra.client.api import EndpointOptions, Options
+from mlops_infra.client.page.metrics import list_metrics
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.runs.logged_model import WITH_TAG
 from mlops_infra.errors import InfraError, UsageError
@@ -213,7 +214,7 @@ def test_a_report_has_no_values_of_nested_runs(platform, client):
     assert client.reports([run])[0].metrics == {"accuracy": 0.95}
 
 
-def test_a_report_has_the_values_of_each_training(platform, client):
+def test_a_report_and_the_page_have_the_values_of_each_training(platform, client):
     run = finished(platform, client, "true")
     first = platform.mlflow.runs[0]["data"]
     first["metrics"] = [{"key": "loss", "value": 1}]
@@ -226,6 +227,16 @@ def test_a_report_has_the_values_of_each_training(platform, client):
     (report,) = client.reports([run])
     assert report.metrics == {"loss": 1, "loss (training 2)": 2, "accuracy": 3}
     assert report.parameters == {"lr": "0.1", "seed": "1", "seed (training 2)": "2", "seed (training 3)": "3"}
+    for _ in range(25):  # These folds are newer than the trainings.
+        tags = {"mlops.id": run.id, "mlflow.parentRunId": run.run}
+        platform.mlflow.post("runs/create", tags=[{"key": key, "value": tags[key]} for key in tags])
+    page = list_metrics(client.session.tracking, [], run)
+    assert page["parameters"] == report.parameters
+    assert sorted((one["key"], one["last"][2]) for one in page["metrics"]) == [
+        ("accuracy", 3),
+        ("loss", 1),
+        ("loss", 2),
+    ]
 
 
 def test_the_page_for_agents_is_short_and_becomes_a_skill(tmp_path):

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from itertools import groupby
 from threading import Lock
 
-from mlops_infra.client.runs.reports import json_number, mlflow_runs_of
+from mlops_infra.client.runs.reports import json_number, logged_by
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.tracking import Tracking, metric_value
@@ -21,17 +21,15 @@ _PAGE_SIZE = 5000
 
 def list_metrics(tracking: Tracking, experiments: Sequence[str], run: Run) -> Json:
     """Returns the parameters, and the last point of each metric, also of MLflow runs that the program has started."""
-    found = mlflow_runs_of(tracking, experiments, run)
+    logged = logged_by(tracking, experiments, run)
     metrics = []
-    parameters: dict[str, str] = {}
-    for recorded in found:
+    for recorded in logged.mlflow_runs:
         info = recorded["info"]
         source = "" if info["run_id"] == run.run else info.get("run_name", "")
         for metric in recorded["data"].get("metrics", ()):
             metrics.append({"key": metric["key"], "run": info["run_id"], "source": source, "last": _point(metric)})
-        parameters |= {parameter["key"]: parameter["value"] for parameter in recorded["data"].get("params", ())}
     metrics.sort(key=lambda metric: (metric["source"], metric["key"]))
-    return {"metrics": metrics, "parameters": parameters}
+    return {"metrics": metrics, "parameters": logged.parameters}
 
 
 class Curve:

@@ -47,16 +47,24 @@ def for_json(metrics: Mapping[str, float]) -> dict[str, float | str]:
     return {name: json_number(value) for name, value in metrics.items()}
 
 
-def mlflow_runs_of(tracking: Tracking, experiments: Sequence[str], run: Run) -> list[Json]:
+@dataclass(frozen=True, slots=True)
+class Logged:
+    """What a run has logged: all its MLflow runs, and the parameters and last metrics that count as its result."""
+
+    mlflow_runs: list[Json]
+    parameters: dict[str, str]
+    metrics: dict[str, float]
+
+
+def _newest_mlflow_runs(tracking: Tracking, experiments: Sequence[str], run: Run) -> list[Json]:
     """Returns a run's own record, and those that its program has started. The newest is first."""
-    everywhere = sorted({*experiments, run.experiment_id})
-    found = search_runs(tracking, everywhere, f"tags.`mlops.id` = '{run.id}'", _MOST_MLFLOW_RUNS)
+    found = search_runs(tracking, experiments, f"tags.`mlops.id` = '{run.id}'", _MOST_MLFLOW_RUNS)
     if run.run not in (recorded["info"]["run_id"] for recorded in found):
         found.append(tracking.get("runs/get", run_id=run.run)["run"])
     return found
 
 
-def later_trainings_of(tracking: Tracking, experiments: Sequence[str], run: Run) -> list[Json]:
+def _later_trainings(tracking: Tracking, experiments: Sequence[str], run: Run) -> list[Json]:
     """Returns the MLflow runs of the second and all further trainings of a run's command, in their order."""
     condition = f"tags.`mlops.id` = '{run.id}' and tags.`{TRAINING_TAG}` like '%'"
     found = search_runs(tracking, experiments, condition, _MOST_TRAININGS)
@@ -71,37 +79,43 @@ def _metrics_of(recorded: Json) -> dict[str, float]:
     return programs_metrics({one["key"]: metric_value(one) for one in recorded["data"].get("metrics", ())})
 
 
+def logged_by(tracking: Tracking, experiments: Sequence[str], run: Run) -> Logged:
+    everywhere = sorted({*experiments, run.experiment_id})
+    found = _newest_mlflow_runs(tracking, everywhere, run)
+    trainings = []
+    # The search above has only the newest runs.
+    if len(found) >= _MOST_MLFLOW_RUNS or any(TRAINING_TAG in tags_of(recorded) for recorded in found):
+        trainings = _later_trainings(tracking, everywhere, run)
+    known = {recorded["info"]["run_id"]: recorded for recorded in (*found, *trainings)}
+    parameters: dict[str, str] = {}
+    metrics: dict[str, float] = {}
+    # Its own values count most, and then the newest.
+    found.reverse()
+    for recorded in sorted(found, key=lambda recorded: recorded["info"]["run_id"] == run.run):
+        tags = tags_of(recorded)
+        if TRAINING_TAG in tags:
+            continue
+        if tags.get("mlflow.parentRunId") in known:
+            continue  # A trial or a fold is not the result.
+        parameters |= {tag.removeprefix(_EACH): tags[tag] for tag in tags if tag.startswith(_EACH)}
+        parameters |= _parameters_of(recorded)
+        metrics |= _metrics_of(recorded)
+    for recorded in trainings:
+        number = tags_of(recorded)[TRAINING_TAG]
+        changed = dict(_parameters_of(recorded).items() - parameters.items())
+        parameters = with_training(parameters, changed, number)
+        metrics = with_training(metrics, _metrics_of(recorded), number)
+    return Logged(list(known.values()), dict(sorted(parameters.items())), dict(sorted(metrics.items())))
+
+
 def reports_of(session: Session, runs: Sequence[Run]) -> list[Report]:
     experiments = experiment_ids(session.tracking)
 
     def report_of(run: Run) -> Report:
-        parameters: dict[str, str] = {}
-        metrics: dict[str, float] = {}
-        found = mlflow_runs_of(session.tracking, experiments, run)
-        trainings = []
-        # The search above has only the newest runs.
-        if len(found) >= _MOST_MLFLOW_RUNS or any(TRAINING_TAG in tags_of(recorded) for recorded in found):
-            trainings = later_trainings_of(session.tracking, experiments, run)
-        known = {recorded["info"]["run_id"] for recorded in (*found, *trainings)}
-        # Its own values count most, and then the newest.
-        found.reverse()
-        for recorded in sorted(found, key=lambda recorded: recorded["info"]["run_id"] == run.run):
-            tags = tags_of(recorded)
-            if TRAINING_TAG in tags:
-                continue
-            if tags.get("mlflow.parentRunId") in known:
-                continue  # A trial or a fold is not the result.
-            parameters |= {tag.removeprefix(_EACH): tags[tag] for tag in tags if tag.startswith(_EACH)}
-            parameters |= _parameters_of(recorded)
-            metrics |= _metrics_of(recorded)
-        for recorded in trainings:
-            number = tags_of(recorded)[TRAINING_TAG]
-            changed = dict(_parameters_of(recorded).items() - parameters.items())
-            parameters = with_training(parameters, changed, number)
-            metrics = with_training(metrics, _metrics_of(recorded), number)
+        logged = logged_by(session.tracking, experiments, run)
         if run.has_ended:
             run = final_state(session, run)[0]
-        return Report(run, dict(sorted(parameters.items())), dict(sorted(metrics.items())))
+        return Report(run, logged.parameters, logged.metrics)
 
     with ThreadPoolExecutor(4) as pool:
         return list(pool.map(report_of, runs))
