@@ -59,13 +59,13 @@ class Notebook:
         assert receiver.is_ready()
         return closing(receiver)
 
-    def send(self, project=None, *, overwrite=False):
+    def send(self, project=None, *, overwrite=False, check=lambda names: None):
         tree = read_tree(project or self.project)
         session = SimpleNamespace(tracking=SimpleNamespace(download=self.stored.__getitem__))
         record = Record.load(ID, tree.root)
         record = record or exec_setup.first_record(session, ID, tree, self.said.append, overwrite=overwrite)
         with self.receiver() as receiver:
-            send_changes(tree, record, receiver, self.said.append, overwrite=overwrite)
+            send_changes(tree, record, receiver, self.said.append, check=check, overwrite=overwrite)
 
     def pull(self, name):
         write(home(), {f"pulled/{ID}": pull._mark(name, self.top / name)})
@@ -92,6 +92,19 @@ def test_edits_deletions_modes_links_and_odd_names_arrive(notebook):
     (project / "train.py").chmod(0o755)
     notebook.send()
     assert os.access(top / "train.py", os.X_OK) and notebook.said == []
+
+
+def test_only_new_and_changed_files_are_checked_and_a_refusal_sends_nothing(notebook):
+    def refuse(names):
+        raise InfraError(" ".join(sorted(names)))
+
+    notebook.send(check=refuse)
+    before = texts(notebook.top)
+    write(notebook.project, {"train.py": "changed", "new": "", "outputs/a": ""})
+    shutil.rmtree(notebook.project / "lib")
+    with pytest.raises(InfraError) as caught:
+        notebook.send(check=refuse)
+    assert caught.value.brief == "new train.py" and texts(notebook.top) == before
 
 
 def test_an_edit_never_has_the_second_of_the_file_before(notebook):

@@ -9,7 +9,6 @@ from mlops_infra.client.project import secret_leaks, tree_files
 from mlops_infra.client.project.secret_texts import is_likely_secret
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.runs.exec_secrets import refuse_leaks_in_changes
-from mlops_infra.client.runs.exec_sync import Record, version_of
 from mlops_infra.client.runs.prepare import submission_of_tree
 
 TOKEN = "hf_0123456789abcdefghijklmnopqrstuvwx"
@@ -153,8 +152,7 @@ def test_exec_stops_only_for_changed_files_and_knows_the_notebooks_secrets(platf
     notebook = submission_of_tree(client.session, recipe, [], root, print)
     notebook.start()
     tree = read_tree(write({"notes": "opensesame", "secrets.toml": 'password = "hunter2"'}))
-    record = Record({"secrets.toml": version_of(tree.files, "secrets.toml")})
-    error = refusal(refuse_leaks_in_changes, client.session, notebook.id, tree, record)
+    error = refusal(refuse_leaks_in_changes, client.session, notebook.id, tree, ["notes"])
     assert error.details == "notes has the value of DATABASE"
 
 

@@ -11,6 +11,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 from mlops_infra.client.base.login import NEW_GRANT, home
@@ -61,8 +62,8 @@ def execute(
 
             record = first_record(session, connection.id, tree, say, overwrite=overwrite)
         command = understood(typed, tree, has_own_image=record.has_own_image)
-        refuse_leaks_in_changes(session, connection.id, tree, record)
-        send_changes(tree, record, receiver, say, overwrite=overwrite)
+        check = partial(refuse_leaks_in_changes, session, connection.id, tree)
+        send_changes(tree, record, receiver, say, check=check, overwrite=overwrite)
         has_terminal = sys.stdin.isatty() and sys.stdout.isatty()
         shell = connection.ssh("-t" if has_terminal else "-T", "-oLogLevel=QUIET")
         line = shell_line(command.arguments, command.variables, tree.folder, receiver)

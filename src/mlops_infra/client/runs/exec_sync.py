@@ -105,9 +105,18 @@ class _Plan:
 
 
 def send_changes(
-    tree: Tree, record: Record, receiver: Receiver, say: Callable[[str], None], *, overwrite: bool = False
+    tree: Tree,
+    record: Record,
+    receiver: Receiver,
+    say: Callable[[str], None],
+    *,
+    check: Callable[[Collection[str]], None],
+    overwrite: bool = False,
 ) -> None:
-    """Sends all changes or none, and saves the record. Raises InfraError."""
+    """Sends all changes or none, and saves the record. Raises InfraError.
+
+    `check` first gets the names of the new and changed files, if there are any, and may refuse them.
+    """
     names = [name for name in tree.files if not name.startswith(f"{record.outputs}/") and name not in record.env_files]
     local = {name: version_of(tree.files, name) for name in names}
     tree.files.save_memory()
@@ -120,6 +129,8 @@ def send_changes(
     if not is_same_pod:
         _find_what_has_arrived(record, receiver)
     changes = {name: version for name, version in local.items() if version != record.common.get(name)}
+    if changes:
+        check(list(changes))
     changes |= {name: _NOTHING for name in record.common if name not in local and _is_deleted(tree.root, name)}
     if changes:
         _send(tree, changes, record, receiver, say, overwrite=overwrite)
