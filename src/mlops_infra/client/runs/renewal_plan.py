@@ -1,4 +1,4 @@
-"""The renewal of a schedule as data, for `mlops-infra up`, which has no grant and applies it from a master."""
+"""The renewal of a schedule as data. `mlops-infra up` has no grant, and applies all of it from a master."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from mlops_infra.client.runs.inside import ClientArchive
 from mlops_infra.client.runs.resuming import without_default_limit
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import unchanged_since
+from mlops_infra.pod.contract.order import Order
 from mlops_infra.pod.contract.secret_files import CREDENTIALS_TAG
 from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.jobs import objects
@@ -35,7 +36,7 @@ def plan_renewal(cron_job: Json, settings: Settings) -> RenewalPlan | None:
         order = order_in(cron_job)
     except (ValueError, LookupError, TypeError):
         return None
-    recipe = without_default_limit(order.recipe)
+    recipe = order.recipe
     # A member can edit the order, and the administrator's login would write to any path.
     if not (recipe.timetable and str(order.identity.experiment_id).isdecimal()):
         return None
@@ -47,6 +48,14 @@ def plan_renewal(cron_job: Json, settings: Settings) -> RenewalPlan | None:
         name = f"credentials-{order.identity.id}"
         entries[name] = credentials
         recipe = replace(recipe, tags=recipe.tags | {CREDENTIALS_TAG: " ".join([name, *credentials])})
+    artifacts, patch = plan_job_template(cron_job, replace(order, recipe=recipe), settings)
+    secrets = [_secret_of(cron_job, name, values) for name, values in entries.items()]
+    return RenewalPlan(objects.programs(), artifacts, secrets, patch)
+
+
+def plan_job_template(cron_job: Json, order: Order, settings: Settings) -> tuple[dict[str, bytes], list[Json]]:
+    """Returns the files that MLflow must have first, and the patch that gives the CronJob this release's programs."""
+    recipe = without_default_limit(order.recipe)
     artifacts = {}
     if recipe.client:
         archive = ClientArchive.of_this_release()
@@ -54,12 +63,7 @@ def plan_renewal(cron_job: Json, settings: Settings) -> RenewalPlan | None:
         artifacts[client.path] = archive.content
         recipe = replace(recipe, client=client)
     template = job_template(replace(order, recipe=recipe), settings)
-    return RenewalPlan(
-        programs=objects.programs(),
-        artifacts=artifacts,
-        secrets=[_secret_of(cron_job, name, values) for name, values in entries.items()],
-        patch=[unchanged_since(cron_job), {"op": "replace", "path": "/spec/jobTemplate", "value": template}],
-    )
+    return artifacts, [unchanged_since(cron_job), {"op": "replace", "path": "/spec/jobTemplate", "value": template}]
 
 
 def _secret_of(cron_job: Json, name: str, values: dict[str, str]) -> Json:

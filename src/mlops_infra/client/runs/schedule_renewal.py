@@ -7,19 +7,12 @@ from dataclasses import replace
 from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.credentials import store_credentials, with_credentials_tag
-from mlops_infra.client.runs.inside import ClientArchive
-from mlops_infra.client.runs.resuming import without_default_limit
+from mlops_infra.client.runs.renewal_plan import plan_job_template
 from mlops_infra.client.runs.schedules import find_cron_job, schedule_named, store_programs
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.common.api import unchanged_since
 from mlops_infra.pod.contract.programs_release import is_schedule_outdated
 from mlops_infra.pod.contract.recipe import Recipe
-from mlops_infra.pod.jobs.schedule import (
-    cron_job_name,
-    job_template,
-    order_in,
-    secret_name,
-)
+from mlops_infra.pod.jobs.schedule import cron_job_name, order_in, secret_name
 from mlops_infra.pod.jobs.variables import secret_entries, texts_of, with_values_from
 
 
@@ -31,19 +24,14 @@ def renew_schedule(session: Session, name: str) -> None:
     if not cron_job or not is_schedule_outdated(cron_job):
         return
     order = order_in(cron_job)
-    recipe = without_default_limit(order.recipe)
     settings = session.settings
     store_programs(session)
-    if recipe.env:
-        recipe = _move_values_to_secret(session, recipe, secret_name(order))
-    if recipe.client:
-        archive = ClientArchive.of_this_release()
-        client = archive.description(order.identity.experiment_id, recipe.client.mlflow_url)
-        session.tracking.upload(client.path, archive.content)
-        recipe = replace(recipe, client=client)
-    order = replace(order, recipe=recipe)
-    step = {"op": "replace", "path": "/spec/jobTemplate", "value": job_template(order, settings)}
-    session.api("PATCH", f"cronjobs/{cron_job_name(name)}", [unchanged_since(cron_job), step])
+    if order.recipe.env:
+        order = replace(order, recipe=_move_values_to_secret(session, order.recipe, secret_name(order)))
+    artifacts, patch = plan_job_template(cron_job, order, settings)
+    for path, content in artifacts.items():
+        session.tracking.upload(path, content)
+    session.api("PATCH", f"cronjobs/{cron_job_name(name)}", patch)
 
 
 def _move_values_to_secret(session: Session, recipe: Recipe, name: str) -> Recipe:
