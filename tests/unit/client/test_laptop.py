@@ -4,6 +4,7 @@ import pytest
 
 from mlops_infra.client.project.laptop_paths import notices_about_paths
 from mlops_infra.client.project.laptop_tools import notices_about_tools
+from mlops_infra.client.project.shell_commands import certain_calls
 from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.project.unsent import notices_about
 from mlops_infra.pod.contract.recipe import Needs, Recipe
@@ -18,7 +19,8 @@ def said(write, tmp_path, monkeypatch):
     def notices(script="", command=("./a.sh",), **fields):
         tree = read_tree(write({"a.sh": script.replace("HERE", str(tmp_path)), "lib/b.sh": "module load cuda"}))
         recipe = Recipe(command=[word.replace("HERE", str(tmp_path)) for word in command], **fields)
-        return [*notices_about_paths(tree, recipe), *notices_about_tools(tree, recipe)]
+        calls = certain_calls(tree, recipe.command)
+        return [*notices_about_paths(tree, recipe, calls), *notices_about_tools(tree, recipe, calls)]
 
     return notices
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.project.files import lenient_text_of, path_of, scripts_among
 from mlops_infra.client.project.home_paths import REST, START, missed_paths, statements_in
-from mlops_infra.client.project.shell_commands import Call, certain_calls
+from mlops_infra.client.project.shell_commands import Call
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.contract.recipe import Recipe
 
@@ -20,12 +20,12 @@ _NOT_USED = re.compile(r'''(?m)(?<!\S)#.*|"""[\s\S]*?"""|^[ \t]*(source|\.) .*(a
 _MOST = 3
 
 
-def notices_about_paths(tree: Tree, recipe: Recipe) -> Iterator[str]:
+def notices_about_paths(tree: Tree, recipe: Recipe, calls: Sequence[Call]) -> Iterator[str]:
     """Yields a notice for the first paths that lead into a home folder, or are written for Windows."""
     if outer_run():
         return  # All runs have the same folders.
     notices: dict[Path, str] = {}
-    for place, text in _texts_of(tree, recipe):
+    for place, text in _texts_of(tree, recipe, calls):
         found = {written: Path(written) for written in local_paths_in(text, recipe.data, tree.root)}
         for written, path in (found | missed_paths(text)).items():
             # Of an image that was built for the same user name, only what is here too is likely to be a mistake.
@@ -48,11 +48,10 @@ def local_paths_in(text: str, mounted: Iterable[str], *folders: Path) -> list[st
     return [path for path in paths if not any(map(Path(path).is_relative_to, in_a_run))]
 
 
-def _texts_of(tree: Tree, recipe: Recipe) -> Iterator[tuple[str, str]]:
+def _texts_of(tree: Tree, recipe: Recipe, calls: Sequence[Call]) -> Iterator[tuple[str, str]]:
     """Yields the command, its variables, and the scripts and settings that it names, each behind its name."""
     yield "the command", " ".join(recipe.command)
     yield from ((f"the variable {name}", value) for name, value in recipe.env.items())
-    calls = certain_calls(tree, recipe.command)
     words = [word.rpartition("=")[2] for call in calls for word in call.words]
     named = scripts_among(tree, words, ".py", ".sh", ".yaml", ".yml", ".toml", ".json", ".ini", ".cfg")
     for name in dict.fromkeys([*(call.script for call in calls if call.script), *named]):

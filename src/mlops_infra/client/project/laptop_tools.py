@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from mlops_infra.client.project.files import lenient_text_of
-from mlops_infra.client.project.shell_commands import SOURCE, Call, certain_calls
+from mlops_infra.client.project.shell_commands import SOURCE, Call
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.contract.recipe import Recipe
 
@@ -35,11 +35,10 @@ _INSTALLS_CONDA = re.compile(r"(?i)(conda|forge)\d?-.*\.sh|micro\.mamba\.pm")
 _CREATES_VENV = re.compile(r"-m +venv|\bvirtualenv |\buv +venv")
 
 
-def notices_about_tools(tree: Tree, recipe: Recipe) -> Iterator[str]:
+def notices_about_tools(tree: Tree, recipe: Recipe, calls: Sequence[Call]) -> Iterator[str]:
     """Yields a notice for the first call of each kind that cannot work. The user's own image may have anything."""
     if recipe.image:
         return
-    calls = certain_calls(tree, recipe.command)
     scripts = (lenient_text_of(tree, script) for script in {call.script for call in calls} - {""})
     text = re.sub(r"(?m)^[ \t]*#.*", "", "\n".join([" ".join(recipe.command), *scripts]))
     packages = [*recipe.needs.packages, *recipe.needs.conda] if recipe.needs else []

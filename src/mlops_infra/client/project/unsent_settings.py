@@ -12,7 +12,7 @@ from pathlib import Path, PurePosixPath
 from mlops_infra.client.project.files import lenient_text_of, scripts_among, upwards
 from mlops_infra.client.project.ignore_files import folders_around
 from mlops_infra.client.project.imports import imports_of
-from mlops_infra.client.project.shell_commands import SOURCE, certain_calls
+from mlops_infra.client.project.shell_commands import SOURCE, Call
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.common.text import some_of
 
@@ -53,10 +53,9 @@ def notices_about_env_files(tree: Tree, found: Sequence[Path], passed: Collectio
         )
 
 
-def notices_about_readers(tree: Tree, command: Sequence[str]) -> Iterator[str]:
+def notices_about_readers(tree: Tree, calls: Sequence[Call]) -> Iterator[str]:
     """Yields a notice for each module to which the variables of --env-file are of no use, as it needs the file."""
     problem = "but --env-file passes only variables, and not the file"
-    calls = certain_calls(tree, command)
     for call in calls:
         if call.words[0] in (*SOURCE, "cat", "grep") or call.words[:2] == ["uv", "run"]:
             read = takewhile(lambda word: not word.startswith((">", "/")), call.words[1:])

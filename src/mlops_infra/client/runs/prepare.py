@@ -24,7 +24,7 @@ from mlops_infra.client.project.ignore_files import unsaved_patterns, unsent_pat
 from mlops_infra.client.project.laptop_paths import notices_about_paths
 from mlops_infra.client.project.laptop_tools import notices_about_tools
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
-from mlops_infra.client.project.shell_commands import certain_calls
+from mlops_infra.client.project.shell_commands import Call, certain_calls
 from mlops_infra.client.project.sources import is_file
 from mlops_infra.client.project.torchrun import one_node_tags, refuse_separate_trainings
 from mlops_infra.client.project.trainer import notices_about_trainer
@@ -143,7 +143,8 @@ def submission_of_tree(
     tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees", secret=env_files.paths)
     command = understood(typed, tree, has_own_image=bool(recipe.image))
     recipe = replace(recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say))
-    recipe = replace(recipe, tags=recipe.tags | one_node_tags(certain_calls(tree, recipe.command)))
+    calls = certain_calls(tree, recipe.command)
+    recipe = replace(recipe, tags=recipe.tags | one_node_tags(calls))
     refuse_separate_trainings(recipe)
     for notice in notices_about(tree, command.words, with_outputs=is_release, passed=env_files.paths):
         say(notice)
@@ -165,10 +166,10 @@ def submission_of_tree(
             name_missing_imports(tree, command.words, plan, say)
         recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
     recipe = replace(recipe, tags=recipe.tags | tags_for_inheriting(tree, packages, recipe))
-    for notice in _notices_about_program(tree, recipe):
+    for notice in _notices_about_program(tree, recipe, calls):
         say(notice)
     if env_files.paths:
-        for notice in notices_about_readers(tree, recipe.command):
+        for notice in notices_about_readers(tree, calls):
             say(notice)
     recipe = replace(recipe, tags=recipe.tags | _env_file_tags(recipe.kind, env_files, tree.root))
     usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
@@ -208,9 +209,9 @@ def submission_of_tree(
     )
 
 
-def _notices_about_program(tree: Tree, recipe: Recipe) -> Iterator[str]:
-    yield from notices_about_paths(tree, recipe)
-    yield from notices_about_tools(tree, recipe)
+def _notices_about_program(tree: Tree, recipe: Recipe, calls: Sequence[Call]) -> Iterator[str]:
+    yield from notices_about_paths(tree, recipe, calls)
+    yield from notices_about_tools(tree, recipe, calls)
     yield from unreachable(tree, recipe)
     if recipe.kind == "run":
         yield from notices_about_trainer(tree, recipe.command)
