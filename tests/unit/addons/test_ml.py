@@ -22,6 +22,7 @@ from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.builds.golang import Toolchain
 from mlops_infra.builds.source import MODULES
 from mlops_infra.core import ABSENT, Facts, Secret
+from mlops_infra.model.checks.destination import OR_NOWHERE
 from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.model.site import Site
@@ -73,9 +74,9 @@ def test_validate_names_mistakes_and_risks(made, words, is_warning):
 @pytest.mark.parametrize(
     ("more", "hint"),
     [
-        ({"backup": {"volumes": {"enabled": True}}}, "add a destination to `backup.copies`"),
+        ({"backup": {"volumes": {"enabled": True}}}, f"add a destination to `backup.copies`, {OR_NOWHERE}"),
         ({"backup": {"copies": [{"name": "s3", "s3": S3}]}}, "set `backup.volumes.enabled`"),
-        ({"backup": {}}, "set `backup.volumes.enabled`, and add a destination to `backup.copies`"),
+        ({"backup": {}}, f"set `backup.volumes.enabled`, and add a destination to `backup.copies`, {OR_NOWHERE}"),
         ({"storage": {"class": "longhorn"}}, "`backup volumes` saves only volumes of the storage class local-path"),
     ],
 )
