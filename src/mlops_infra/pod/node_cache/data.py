@@ -150,11 +150,12 @@ class DataSets:
         if size > room():
             contents = Contents.measured(self.root)
             runs = Path(RUNS_FOLDER)
+            of_leftovers = size_of_leftovers(runs)
             if (rest := min(self.limit, contents.size + room()) - size) >= 0:
                 keep_within(rest, contents)
-            elif contents.size + room() + size_of_leftovers(runs) >= size:
+            elif contents.size + room() + of_leftovers >= size:
                 keep_within(0, contents)
-            if 0 < size - room() <= size_of_leftovers(runs):
+            if 0 < size - room() <= of_leftovers:
                 free_room([runs], size - room())
         if size > max(room(), 0):
             left = size_text(max(room(), 0))

@@ -11,17 +11,13 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 
 from mlops_infra.pod.saving.scan import Version
+from mlops_infra.pod.saving.set_aside import form_of
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, parents_of
 
 _NUMBER = re.compile(r"[a-f]*\d[\da-f]*")
 """A step, a score or a digest in a name."""
 _MOST_FILES = 5000
 """A folder with more is not taken for a checkpoint."""
-
-
-def _series_of(folder: str) -> tuple[str, str]:
-    parent, name = posixpath.split(folder)
-    return parent, _NUMBER.sub("0", name)
 
 
 def _forms_of(folder: str, files: list[str]) -> Counter[str]:
@@ -51,15 +47,18 @@ class ReplacedFolders:
                     files[folder].append(path)
         for folder in self._fullest.keys() - numbered:
             # This one may have been seen only half written, so the files of its predecessors count too.
-            earlier = self._deleted.get(_series_of(folder), Counter())
-            self._deleted[_series_of(folder)] = earlier | _forms_of(folder, self._fullest.pop(folder))
+            series = form_of(folder, _NUMBER)
+            earlier = self._deleted.get(series, Counter())
+            self._deleted[series] = earlier | _forms_of(folder, self._fullest.pop(folder))
         for folder, present in files.items():
             if len(self._fullest.get(folder, ())) <= len(present) <= _MOST_FILES:
                 self._fullest[folder] = present
         for parent, name in list(self._deleted):
             if _NUMBER.search(posixpath.basename(parent)) and parent not in changed:
                 del self._deleted[parent, name]
-        successors = (folder for folder in files if _series_of(folder) in self._deleted)
-        return frozenset(
-            folder for folder in successors if not self._deleted[_series_of(folder)] - _forms_of(folder, files[folder])
-        )
+        complete = set()
+        for folder, present in files.items():
+            expected = self._deleted.get(form_of(folder, _NUMBER))
+            if expected is not None and not expected - _forms_of(folder, present):
+                complete.add(folder)
+        return frozenset(complete)

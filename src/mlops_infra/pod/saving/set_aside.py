@@ -21,6 +21,7 @@ POINTER_SIZE = 4096
 """A smaller file beside a checkpoint may name it, as DeepSpeed's `latest` does."""
 LONGEST_CHECKPOINT = 600
 """The seconds that a checkpoint may take from its first file to its last."""
+_DIGITS = re.compile(r"\d+")
 _CHECKPOINT = re.compile(r"^\d+$|(checkpoint|ch?kpt|step|epoch|iter|save|snapshot|model|weights)[a-z]*\D?\d", re.I)
 _NO_CHECKPOINT = re.compile(r"(rank|node|shard|fold|seed|trial|lr)\D?\d", re.I)
 
@@ -32,18 +33,18 @@ class Restart(NamedTuple):
     incomplete: frozenset[str] = frozenset()
 
 
-def form_of(path: str) -> tuple[str, str]:
+def form_of(path: str, number: re.Pattern[str] = _DIGITS) -> tuple[str, str]:
     """Returns what the checkpoints of a series share: their folder, and their name without its numbers."""
     folder, name = posixpath.split(path)
-    return folder, _without_numbers(name)
+    return folder, number.sub("0", name)
 
 
 def _without_numbers(path: str) -> str:
-    return re.sub(r"\d+", "0", path)
+    return _DIGITS.sub("0", path)
 
 
 def numbers_in(path: str) -> list[int]:
-    return [int(number) for number in re.findall(r"\d+", posixpath.basename(path))]
+    return [int(number) for number in _DIGITS.findall(posixpath.basename(path))]
 
 
 def is_only_a_log(path: str) -> bool:
