@@ -8,11 +8,10 @@ from collections.abc import Iterator, Sequence
 from mlops_infra.client.project.files import lenient_text_of, scripts_among
 from mlops_infra.client.project.shell_commands import certain_calls
 from mlops_infra.client.project.tree import Tree
-from mlops_infra.pod.common.known_failures import RESUMING_TRAINER
+from mlops_infra.pod.common.known_failures import NO_RESUMING_NEEDED, RESUMING_TRAINER
 
 _USES_LIBRARY = re.compile(r"(?m)^[ \t]*(from|import) (transformers|trl|sentence_transformers)\b")
 _CREATES_TRAINER = re.compile(r"Trainer\(")
-_NEEDS_NOTHING = re.compile(r"""resume_from_checkpoint|get_last_checkpoint|save_strategy *= *["']no["']""")
 
 
 def notices_about_trainer(tree: Tree, command: Sequence[str]) -> Iterator[str]:
@@ -21,7 +20,7 @@ def notices_about_trainer(tree: Tree, command: Sequence[str]) -> Iterator[str]:
     for script in scripts_among(tree, words, ".py"):
         code = re.sub(r"(?m)^[ \t]*#.*", "", lenient_text_of(tree, script))
         has_trainer = _USES_LIBRARY.search(code) and _CREATES_TRAINER.search(code) and ".train()" in code
-        if has_trainer and not _NEEDS_NOTHING.search(code):
+        if has_trainer and not NO_RESUMING_NEEDED.search(code):
             yield (
                 f"after a restart or --resume, the Trainer in {script} begins at step 0, "
                 f"and may delete its checkpoints. {RESUMING_TRAINER}"

@@ -52,6 +52,8 @@ NEWER_LIBCUDA = Failure(
     "Use an image for an older CUDA, or ask the administrator to run `mlops-infra up` and `mlops-infra hosts patch`.",
 )
 
+NO_RESUMING_NEEDED = re.compile(r"""resume_from_checkpoint|get_last_checkpoint|save_strategy *= *["']no["']""")
+"""Code whose Trainer resumes already, or writes no checkpoints."""
 RESUMING_TRAINER = (
     "Call `trainer.train(resume_from_checkpoint=get_last_checkpoint(trainer.args.output_dir))`, which also works on "
     "the first start. That function is in `transformers.trainer_utils`."

@@ -18,6 +18,7 @@ from mlops_infra.pod.common.known_failures import (
     NEWER_LIBCUDA,
     NO_GPU,
     NO_INPUT,
+    NO_RESUMING_NEEDED,
     RESUMING_TRAINER,
     known_failure,
 )
@@ -29,9 +30,9 @@ from mlops_infra.pod.install.cuda import OTHER_GPU, USUAL_CUDA, Gpu, gpus_in, to
 DISK_IS_FULL = b"No space left on device"
 TRAINER_MUST_RESUME = (
     "a Trainer's checkpoints are restored, but the project's code does not resume from them. A plain `train()` begins "
-    f"at step 0, and may delete them. {RESUMING_TRAINER}"
+    "at step 0, and may delete them here. `mlops pull ID --list` shows the snapshots that have them. "
+    f"{RESUMING_TRAINER}"
 )
-_RESUMES = re.compile(rb"resume_from_checkpoint|get_last_checkpoint")
 _MOST_READ = 2**16
 _MANAGERS = ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv")
 _NOT_PACKAGES = ("sudo", "apt", "apt-get", "yum", "brew", "module", "srun", "sbatch", "docker")
@@ -81,7 +82,7 @@ def has_unused_checkpoints(restored: Collection[str]) -> bool:
     if not any(path.endswith("/trainer_state.json") and "checkpoint-" in path for path in restored):
         return False
     scripts = (file for pattern in ("*.py", "*.sh", "*.yaml", "*.yml") for file in CODE.rglob(pattern))
-    return not any(file.is_file() and _RESUMES.search(file.read_bytes()) for file in scripts)
+    return not any(file.is_file() and NO_RESUMING_NEEDED.search(file.read_text("latin-1")) for file in scripts)
 
 
 def last_output(tail: bytes, log: Path) -> str:

@@ -39,14 +39,30 @@ def differ_notably(older: Mapping[str, Entry], newer: Mapping[str, Entry]) -> bo
 
 
 def kept_commits(commits: list[Commit], earlier: int) -> list[Commit]:
-    """Returns those that a restart needs, and up to so many earlier ones. The newest is the first."""
+    """Returns those that a restart needs, and up to so many earlier ones. The newest is the first.
+
+    With any earlier ones, it also returns those from which the run has restarted.
+    """
     needed = needed_generations(commits)
     kept: list[Commit] = []
     for commit in commits:
         has_place = 0 < len(kept) <= earlier and bool(_entries_of(commit))
         if commit.generation in needed or (has_place and differ_notably(_entries_of(commit), _entries_of(kept[-1]))):
             kept.append(commit)
-    return kept
+    if not earlier:
+        return kept
+    wanted = {commit.generation for commit in kept} | _ends_of_attempts(commits)
+    return [commit for commit in commits if commit.generation in wanted]
+
+
+def _ends_of_attempts(commits: list[Commit]) -> set[int]:
+    """Returns the generation of each attempt's newest whole snapshot.
+
+    Nothing tells whether the next attempt has continued from it. A program that begins again at step 0 replaces the
+    restored checkpoints by worse ones.
+    """
+    newest = {attempt_of(commit.generation): commit.generation for commit in reversed(commits) if commit.is_whole}
+    return set(newest.values())
 
 
 def _entries_of(commit: Commit) -> dict[str, Entry]:
