@@ -9,6 +9,7 @@ from stand_in_store import ARTIFACTS, AWAY, wait_together
 
 from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.contract.recipe import Earlier
+from mlops_infra.pod.saving.drafting import take_draft
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.history import History, last_snapshots
 
@@ -217,18 +218,17 @@ def test_another_copys_open_file_holds_back_no_mapped_or_much_later_file(copies,
     assert files["outputs/rows"] == "11" and ("outputs/checkpoint.pt" in files) == has_checkpoint
 
 
-def test_a_checkpoint_that_is_overwritten_just_after_the_look_at_it_is_not_mixed(pod, new_pod):
+def test_a_checkpoint_that_is_overwritten_just_after_the_look_at_it_is_not_mixed(pod, new_pod, monkeypatch):
     pod.write({"out/weights": "1" * MIB, "out/step": "1", "out/.mlops-complete": "", "status": "x" * 100})
     pod.wait(20)
     # That leaves the pack of `step` mostly dead, so the unchanged file is copied again.
     pod.write({"status": "y"})
-    draft = pod.results.draft
 
-    def overwrite_first(seen):
+    def overwrite_first(results, seen):
         pod.write({"out/weights": "2" * MIB, "out/step": "2", "out/.mlops-complete": ""})
-        return draft(seen)
+        return take_draft(results, seen)
 
-    pod.results.draft = overwrite_first
+    monkeypatch.setattr("mlops_infra.pod.saving.save_loop.take_draft", overwrite_first)
     pod.wait(4)
     files = new_pod().files()
     assert (files["status"], files["out/weights"][0], files["out/step"]) == ("y", "1", "1")

@@ -110,12 +110,12 @@ def test_keys_and_files_with_a_secret_are_withheld_and_named(new_pod, store, mon
         assert new_pod().home_files() == RESULTS
 
 
-def test_the_node_has_no_secret_and_the_project_is_not_searched(new_pod):
+def test_the_node_has_no_secret_and_the_project_is_not_searched_for_keys(new_pod):
     pod = new_pod(secrets={"HF_TOKEN": TOKEN})
     assert TOKEN.encode() not in gzip.decompress((pod.spool.place / "code").read_bytes())
-    pod.write({"outputs/a": TOKEN, "key": KEY})
+    pod.write({"key": KEY})
     pod.finish()
-    assert new_pod().files() == {"outputs/a": TOKEN, "key": KEY}
+    assert new_pod().files() == {"key": KEY}
 
 
 def test_a_log_that_gets_a_secret_later_is_withheld_from_then_on(new_pod, store):

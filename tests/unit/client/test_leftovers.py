@@ -160,14 +160,6 @@ def test_a_token_withholds_a_file_although_dashes_divide_it(value, is_secret):
     assert bool(fingerprints_of(recipe, values)) == is_secret
 
 
-def test_a_result_with_a_secret_is_saved_unchanged_and_named(new_pod):
-    pod = new_pod(secrets={"HF_TOKEN": TOKEN})
-    pod.write({"outputs/args.json": TOKEN})
-    pod.finish()
-    assert new_pod().files() == {"outputs/args.json": TOKEN}
-    assert "the value of HF_TOKEN is in outputs/args.json" in pod.said[0] and TOKEN not in pod.said[0]
-
-
 @pytest.fixture
 def ended(platform, client, tmp_path, monkeypatch):
     """A run with leftovers, and a stand-in for `exec` that runs the real sender on the node's folder."""

@@ -122,7 +122,7 @@ def test_only_a_run_that_has_exhausted_its_node_stays_evicted(pods, problem):
 
 def test_a_checkpoint_in_the_hidden_cache_of_home_is_named_but_no_installers_files(tmp_path, monkeypatch):
     monkeypatch.setattr(disk, "WORK", tmp_path)
-    monkeypatch.setattr(disk, "_LARGE", 2**16)
+    monkeypatch.setattr("mlops_infra.pod.node_cache.leftovers._LARGE_CACHE", 2**16)
     for name, size in {"nanochat": 2**17, "pip": 2**17, "matplotlib": 1}.items():
         (tmp_path / ".cache" / name).mkdir(parents=True)
         (tmp_path / ".cache" / name / "file").write_bytes(b"1" * size)

@@ -17,7 +17,7 @@ from mlops_infra.client.project.home_paths import paths_with_tilde
 from mlops_infra.client.project.laptop_paths import local_paths_in
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
-from mlops_infra.pod.contract.credentials import GUESSED_TAG, has_secret_value, is_credential
+from mlops_infra.pod.contract.credentials import GUESSED_TAG, has_two_signs_of_a_secret, is_credential
 from mlops_infra.pod.contract.secret_files import SETTINGS_TAG
 
 PATHS_TAG = "mlops.env_files"
@@ -57,7 +57,7 @@ class EnvFiles:
         """Returns the tags that name the settings and the mere guesses, so that a model's name withholds no file."""
         settings = [name for name in sorted(self.secrets) if not is_credential(name, self.secrets[name])]
         settings += [name for name in earlier_settings if name not in self.secrets]
-        doubtful = {name for name, value in self.secrets.items() if not has_secret_value(name, value)}
+        doubtful = {name for name, value in self.secrets.items() if not has_two_signs_of_a_secret(name, value)}
         names = {SETTINGS_TAG: settings, GUESSED_TAG: sorted(doubtful.difference(settings))}
         return {tag: ",".join(names[tag]) for tag in names if names[tag]}
 

@@ -10,7 +10,7 @@ import re
 from mlops_infra.pod.contract.secret_files import NAME_OF_A_CREDENTIAL
 
 GUESSED_TAG = "mlops.guessed_secrets"
-"""The tag of a run with those names of its `--env-file` that are secrets only by their name, with commas between."""
+"""The tag of a run with those names of its `--env-file` that are secrets only by a guess, with commas between."""
 _LOGIN_IN_A_VALUE = re.compile(r"(?i)://[^/\s]*@|(password|pwd|token|key|sig)=")
 _RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)[a-z\d]{20}")
 _SHORT_RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)(?=\d*[a-z])[a-z\d]{12}|[a-z\d]{32}")
@@ -29,6 +29,13 @@ def has_secret_value(name: str, value: str) -> bool:
     if NAME_OF_A_CREDENTIAL.search(name) and (_SHORT_RANDOM_VALUE.search(value) or _has_base64(value)):
         return True
     return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)
+
+
+def has_two_signs_of_a_secret(name: str, value: str) -> bool:
+    """Whether the value has a login, or both it and its name are those of a token. An id of a data set has one sign."""
+    if _LOGIN_IN_A_VALUE.search(value):
+        return True
+    return bool(NAME_OF_A_CREDENTIAL.search(name)) and has_secret_value(name, value)
 
 
 def _has_base64(value: str) -> bool:

@@ -8,6 +8,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from mlops_infra.pod.node_cache.guarded_walk import TO_READ, entered, erase, size_of
+from mlops_infra.pod.node_cache.leftovers import keep_only_small_results
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.snapshots.home import LEFTOVERS
 from mlops_infra.pod.snapshots.spool import SAVED, Spool
@@ -25,13 +26,12 @@ def prune_leftovers(runs: Path, limit: int) -> list[str]:
     if not times:
         return []
     free = Disk.of(runs).free
-    sizes = {place: size_of(place) for place in times}
-    total = sum(sizes.values())
+    total = sum(map(size_of, times))
     deleted = []
     for place, moment in times.items():
-        if total > max(limit, free) and time.time() > moment + _PROTECTED_SECONDS and _delete(place) is not None:
-            total -= sizes[place]
-            free += sizes[place]
+        if total > max(limit, free) and time.time() > moment + _PROTECTED_SECONDS and (freed := _prune(place)):
+            total -= freed
+            free += freed
             deleted.append(place.name)
     return deleted
 
@@ -43,7 +43,7 @@ def free_room(roots: Iterable[Path], wanted: int = 0) -> list[str]:
         if wanted <= 0 and not Disk.of(place.parent).lacks_inodes:
             break
         # Counted, and not asked again: XFS and Btrfs report freed space late.
-        if (freed := _delete(place)) is not None:
+        if freed := _prune(place):
             wanted -= freed
             deleted.append(place.name)
     return deleted
@@ -64,10 +64,13 @@ def _times_of_spools(roots: Iterable[Path]) -> dict[Path, float]:
     return dict(sorted(times.items(), key=lambda item: item[1]))
 
 
-def _delete(place: Path) -> int | None:
-    """Returns the freed bytes, or None if another process has the spool, as `mlops pull --unsaved` does."""
+def _prune(place: Path) -> int:
+    """Returns the freed bytes. There are none if another process has the spool, as `mlops pull --unsaved` does."""
     try:
-        with closing(Spool(place)), entered(place.parent, (), TO_READ) as root:
+        with closing(Spool(place)) as spool, entered(place.parent, (), TO_READ) as root:
+            before = size_of(place)
+            if keep_only_small_results(spool.folder):
+                return before - size_of(place)
             return erase(root, place.name, [])
     except (OSError, ValueError, LookupError, TypeError):
-        return None
+        return 0

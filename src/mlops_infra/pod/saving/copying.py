@@ -19,7 +19,7 @@ from mlops_infra.pod.saving.scan import Version
 from mlops_infra.pod.saving.set_aside import COMPLETE
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Observation
-from mlops_infra.pod.saving.withheld import Fingerprint, name_of_secret_in, why_withheld
+from mlops_infra.pod.saving.withheld import Fingerprint, name_of_secret_at_start, why_result_is_withheld, why_withheld
 from mlops_infra.pod.snapshots.files import is_log, lease, open_for_reading
 from mlops_infra.pod.snapshots.home import is_outside_project, place_of
 from mlops_infra.pod.snapshots.packs import CONNECTIONS, SMALL, Packer, digest_of
@@ -72,11 +72,11 @@ class Copier:
         self.withheld: dict[str, str] = {}
         """By path, why a file that may hold a secret is not copied."""
         self.exposed: dict[str, str] = {}
-        """The name of a secret in each other small file that has one. These are results, and stay whole."""
+        """The name of a secret in each file that is saved all the same, such as a large checkpoint."""
         self.pack_sizes: dict[str, int] = {}
         self.open: Callable[[str], BinaryIO] = lambda path: open_for_reading(place_of(path, top))
-        self.may_withhold: Callable[[str], bool] = is_outside_project
-        """Whether a file is left out if it has a secret."""
+        self.is_suspect: Callable[[str], bool] = is_outside_project
+        """Whether a file is also left out for its name, for a private key, or for a value that may be a secret."""
         self.seconds_in_place = 0.0
         """How long this snapshot has read files that are changed in place, which each snapshot does again."""
         self._top = top
@@ -267,12 +267,13 @@ class Copier:
                 sample = _sample(file, version.size)
             start = self._unchanged_start(path, file, version)
             offset = file.seek(sum(piece.size for piece in start))
-            if not self.may_withhold(path):
-                self._note_secret(path, file, version.size)
-            elif why := why_withheld(path, file, range(offset, version.size), self._secrets):
+            search = why_withheld if self.is_suspect(path) else why_result_is_withheld
+            if why := search(path, file, range(offset, version.size), self._secrets):
                 self.withheld[path] = why
                 self._searched[path] = seen.changed[path]
                 return None
+            if name := name_of_secret_at_start(file, self._secrets):
+                self.exposed[path] = name
             packer.add(path, file, version.size - offset)
         except EOFError:
             _note_change(path, seen, failures)
@@ -287,10 +288,6 @@ class Copier:
             return None
         entry = Entry(FILE, version.mode, version.mtime_ns, start)
         return Copy(seen.changed[path], entry, is_volatile or bool(start), sample)
-
-    def _note_secret(self, path: str, file: BinaryIO, size: int) -> None:
-        if size < SMALL and (name := name_of_secret_in(os.pread(file.fileno(), size, 0), self._secrets)):
-            self.exposed[path] = name
 
     def _unchanged_start(self, path: str, file: BinaryIO, version: Version) -> tuple[Piece, ...]:
         """Returns the pieces of a log that has only grown. The last snapshot reads all of it, and so checks that."""

@@ -129,7 +129,11 @@ def _choose(results: Results, seen: Observation, roots: set[str], draft: Draft) 
             roots |= group
     chosen: dict[str, Entry | Version] = {}
     chosen |= {path: version for path, version in seen.changed.items() if not is_below(path, roots)}
-    for path in results.copier.withheld:
+    withheld = dict(results.copier.withheld)
+    for group in groups:
+        for path in group & results.copier.withheld.keys():
+            withheld |= dict.fromkeys(group & seen.changed.keys(), withheld[path])
+    for path in withheld:
         chosen.pop(path, None)
     chosen |= {path: entry for path, entry in previous.items() if is_below(path, roots)}
     chosen, too_large = results.within_limit(chosen)
@@ -138,7 +142,7 @@ def _choose(results: Results, seen: Observation, roots: set[str], draft: Draft) 
             chosen = {path: source for path, source in chosen.items() if path not in group}
             chosen |= {path: previous[path] for path in group & previous.keys()}
     draft.held_back = roots
-    draft.left_out = draft.skipped | too_large | seen.scan.left_out | results.copier.withheld
+    draft.left_out = draft.skipped | too_large | seen.scan.left_out | withheld
     return chosen
 
 

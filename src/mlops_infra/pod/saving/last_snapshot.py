@@ -9,11 +9,11 @@ from dataclasses import replace
 
 from mlops_infra.pod.common.notes import NoRoomError
 from mlops_infra.pod.common.web import unavailable
+from mlops_infra.pod.node_cache.leftovers import leftovers_among, note_leftovers
 from mlops_infra.pod.saving.copying import GONE
 from mlops_infra.pod.saving.draft import Draft
 from mlops_infra.pod.saving.drafting import take_last_draft
 from mlops_infra.pod.saving.handover import Remains, forget_folder, write_remains, write_state
-from mlops_infra.pod.saving.leftovers import leftovers_among, note_leftovers
 from mlops_infra.pod.saving.results import MOST_NAMED, Results
 from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
@@ -123,7 +123,7 @@ class LastSnapshot:
         spool = self.results.spool
         self.left_out = draft.left_out
         paths = leftovers_among(draft.left_out)
-        note_leftovers(spool.folder, paths)
+        note_leftovers(spool.folder, paths, self.remains.seen.scan.followed)
         if not paths:
             return snapshot
         own = {f"{spool.origin.node}/{spool.origin.pod}": paths[:MOST_NAMED]}

@@ -11,9 +11,15 @@ from typing import BinaryIO
 
 from mlops_infra.pod.common.environment import CODE, CONTROL
 from mlops_infra.pod.node_cache.cache import CACHE
+from mlops_infra.pod.node_cache.leftovers import (
+    behind_link,
+    clear_spool,
+    forget_leftovers,
+    leftovers_among,
+    note_leftovers,
+)
 from mlops_infra.pod.saving.handover import Remains, read_remains, read_results, write_remains
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot
-from mlops_infra.pod.saving.leftovers import clear_spool, leftovers_among, note_leftovers
 from mlops_infra.pod.saving.results import Results
 from mlops_infra.pod.saving.reuse import offered_paths
 from mlops_infra.pod.saving.scan import Scanner
@@ -31,7 +37,7 @@ from mlops_infra.pod.snapshots.home import (
     place_of,
 )
 from mlops_infra.pod.snapshots.ignore import Ignored
-from mlops_infra.pod.snapshots.snapshot import FILE, is_below, parents_of
+from mlops_infra.pod.snapshots.snapshot import FILE, is_below
 from mlops_infra.pod.snapshots.spool import Spool, pinned_inside
 
 
@@ -67,7 +73,7 @@ class LeftFolder:
             remains = self._after_sudden_end(results, known)
             write_remains(self._spool, remains)
         if not (self._spool.folder / LEFTOVERS).exists():
-            note_leftovers(self._spool.folder, leftovers_among(remains.seen.scan.left_out))
+            note_leftovers(self._spool.folder, leftovers_among(remains.seen.scan.left_out), remains.seen.scan.followed)
         self._followed = remains.seen.scan.followed
         results.copier.forget_outdated(remains.seen)
         return LastSnapshot(results, remains)
@@ -119,7 +125,7 @@ class LeftFolder:
 
     def delete_leftovers(self) -> None:
         """Deletes those outside the results' folders now, and lets the others go with those folders."""
-        note_leftovers(self._spool.folder, ())
+        forget_leftovers(self._spool.folder)
         if not self._followed:
             self.clear(keeps_results=True)
 
@@ -147,10 +153,7 @@ class LeftFolder:
         return Remains(seen, results.rules(seen).roots(seen.unfinished) | known.scan.followed.keys(), time.time())
 
     def _in_pod(self, path: str) -> Path:
-        for link in (path, *parents_of(path)):
-            if link in self._followed:
-                return Path(self._followed[link] + path[len(link) :])
-        return place_of(path, CODE)
+        return Path(behind_link(path, self._followed) or place_of(path, CODE))
 
     def _pinned(self, in_pod: Path) -> AbstractContextManager[Path]:
         if in_pod.is_relative_to(CACHE):

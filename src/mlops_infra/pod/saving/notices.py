@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Mapping
 from mlops_infra.common.sizes import size_text
 from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.notes import leftovers_text
+from mlops_infra.pod.node_cache.leftovers import IN_CACHE, leftovers_among
 from mlops_infra.pod.saving.draft import Draft
-from mlops_infra.pod.saving.leftovers import IN_CACHE, leftovers_among
 from mlops_infra.pod.saving.results import Results
 from mlops_infra.pod.saving.scan import MOST_ENTRIES
 from mlops_infra.pod.saving.scratch import NOT_UPLOADED

@@ -23,12 +23,12 @@ from mlops_infra.pod.common.notes import end_run, is_discarded, obstacle, remove
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.notes import DISCARDED, DISK_IS_FULL, OTHERS_FILL_DISK, Note, Origin, write_note
+from mlops_infra.pod.node_cache.leftovers import forget_leftovers
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.saving.copying import GONE, uses
 from mlops_infra.pod.saving.handover import forget_folder, has_folder_to_save, read_lost
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot, TakenOverError
 from mlops_infra.pod.saving.left_folder import LeftFolder
-from mlops_infra.pod.saving.leftovers import note_leftovers
 from mlops_infra.pod.saving.reuse import withdraw_offers
 from mlops_infra.pod.saving.uploader import MissingPacksError, Uploader
 from mlops_infra.pod.snapshots.generations import late_name
@@ -219,7 +219,7 @@ class Rescue:
     def _discard(self) -> None:
         """Deletes the files first, because a full disk takes no note of that."""
         has_files = has_folder_to_save(self.spool) or self.spool.list_file.exists() or bool(self._lost)
-        note_leftovers(self.spool.folder, ())
+        forget_leftovers(self.spool.folder)
         self._folder.clear(keeps_results=False)
         self.spool.list_file.unlink(missing_ok=True)
         self.spool.keep_only(())

@@ -38,7 +38,7 @@ _SCRATCH_PAUSE = 1800
 class Project:
     """What all snapshots of a pod share. `code` is the folder before the program, and `limit` is `--save-limit`.
 
-    `secrets` withhold scratch data and files of the home folder. `unsent` and `tmp` name the scratch data.
+    `secrets` withhold the files that have them. `unsent` and `tmp` name the scratch data.
     """
 
     code: Mapping[str, Version]
@@ -61,7 +61,7 @@ class Results:
         self.spool = spool
         self.scratch = Scratch(project.unsent, project.outputs)
         # People also keep a file from being sent because it has their key.
-        copier.may_withhold = lambda path: is_in_home(path) or self.scratch.has(path)
+        copier.is_suspect = lambda path: is_in_home(path) or self.scratch.has(path)
         self.scratch_paused_until = 0.0
 
     def adopt(self, restored: Snapshot, seen: Observation) -> None:

@@ -204,4 +204,4 @@ def tell_about(
     if aside := sorted({name for snapshot in snapshots for name in partial_roots(snapshot.entries).values()}):
         say(f"these are set aside as unfinished, and are missing or older now: {some_of(aside, 10)}")
     if lacking := sorted({path for snapshot in snapshots for path in (*snapshot.left_out, *snapshot.lost)}):
-        say(f"these were not kept, and are missing now: {some_of(lacking, 10)}")
+        say(f"these were not kept, and are missing now, or as the project has them: {some_of(lacking, 10)}")

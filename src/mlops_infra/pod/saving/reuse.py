@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.pod.saving.leftovers import clear_spool
+from mlops_infra.pod.node_cache.leftovers import clear_spool
 from mlops_infra.pod.snapshots.home import PROJECT, is_result_in_home, place_of
 from mlops_infra.pod.snapshots.packs import digest_of
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry

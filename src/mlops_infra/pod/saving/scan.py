@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from mlops_infra.pod.saving.leftovers import IGNORED, IN_CACHE, MARKS_OF_ENVIRONMENTS, is_large_cache, may_have_results
+from mlops_infra.pod.node_cache.leftovers import (
+    IGNORED,
+    IN_CACHE,
+    MARKS_OF_ENVIRONMENTS,
+    is_large_cache,
+    may_have_results,
+)
 from mlops_infra.pod.saving.tmp_paths import TmpPaths, Use
 from mlops_infra.pod.snapshots.home import (
     HOME,
@@ -92,9 +100,9 @@ class Scanner:
         found = Scan()
         self._add_folder("", found, followed=(self.top,))
         if self.has_home:
-            self._add_home(found)
+            _add_root(HOME, self._add_home, found)
         if self.tmp is not None:
-            self._add_tmp(found)
+            _add_root(TMP, self._add_tmp, found)
         return found
 
     def _add_tmp(self, found: Scan) -> None:
@@ -104,13 +112,11 @@ class Scanner:
             pass
         except OSError as error:
             found.left_out[f"{TMP}/*"] = error.strerror or str(error)
-        found.versions[TMP] = _version_of_root(TMP, found)
 
     def _add_home(self, found: Scan) -> None:
         with pinned_inside(self.top.parent, self.confined_to) as itself, os.scandir(itself) as listing:
             children = [child for child in listing if is_result_in_home(child.name)]
             self._add_children(HOME, children, found, followed=())
-        found.versions[HOME] = _version_of_root(HOME, found)
         if self._lists_all:
             cache = f"{HOME}/.cache"
             with suppress(OSError), pinned_inside(place_of(cache, self.top), self.confined_to) as itself:
@@ -236,8 +242,9 @@ class Scanner:
         return target
 
 
-def _version_of_root(root: str, found: Scan) -> Version:
-    """Returns that of HOME or TMP, with the time of its newest entry. Its own changes with each unsaved file."""
-    start = f"{root}/"
-    times = (version.mtime_ns for path, version in found.versions.items() if path.startswith(start))
-    return Version(FOLDER, 0o755, 0, max(times, default=0), 0, 0)
+def _add_root(root: str, add_entries: Callable[[Scan], None], found: Scan) -> None:
+    """Adds HOME or TMP with the time of its newest entry. Its own time changes with each unsaved file."""
+    before = len(found.versions)
+    add_entries(found)
+    times = (version.mtime_ns for version in islice(found.versions.values(), before, None))
+    found.versions[root] = Version(FOLDER, 0o755, 0, max(times, default=0), 0, 0)

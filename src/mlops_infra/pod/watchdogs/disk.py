@@ -14,18 +14,12 @@ from mlops_infra.common.text import some_of
 from mlops_infra.pod.common.environment import WORK
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.reserves import Reserves
-from mlops_infra.pod.snapshots.home import INSTALLERS
-
-_LARGE = 10 * 2**20
+from mlops_infra.pod.node_cache.leftovers import is_large_cache
 
 
 def _used_by(paths: Iterable[Path]) -> int:
     said = subprocess.run(["du", "-skc", "--", *paths], capture_output=True, check=False).stdout
     return int(said.splitlines()[-1].split()[0]) * 1024
-
-
-def _large(paths: Iterable[Path]) -> list[Path]:
-    return [path for path in paths if _used_by([path]) >= _LARGE]
 
 
 def watch_disk(scratch: Iterable[Path], take_blame: Callable[[], None]) -> None:
@@ -54,8 +48,10 @@ class HomeCache:
         self._named: set[Path] = set()
 
     def name_large_files(self) -> None:
-        cached = [path for path in sorted(WORK.glob(".cache/*")) if path.name not in INSTALLERS]
-        if paths := _large(path for path in cached if path not in self._named):
+        paths = []
+        with suppress(OSError):  # The program may just be deleting the folder.
+            paths = [path for path in sorted(WORK.glob(".cache/*")) if path not in self._named and is_large_cache(path)]
+        if paths:
             names = some_of(f"~/{path.relative_to(WORK)}" for path in paths)
             self._say(
                 f"not kept, because it is in a cache: {names} ({size_text(_used_by(paths))}). "

@@ -8,12 +8,14 @@ from __future__ import annotations
 import json
 import os
 import re
+import stat
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra.pod.node_cache.guarded_walk import TO_CHANGE, TO_READ, entered, erase, look_at, open_inside, walk
-from mlops_infra.pod.snapshots.home import INSTALLERS, LEFTOVERS, path_in_spool
+from mlops_infra.pod.snapshots.home import INSTALLERS, LEFTOVERS, PROJECT, path_in_spool
+from mlops_infra.pod.snapshots.packs import SMALL
 from mlops_infra.pod.snapshots.snapshot import parents_of
 from mlops_infra.pod.snapshots.spool import read_file, write_file
 
@@ -26,6 +28,9 @@ _LOGIN_OF_A_TOOL = re.compile(
     r"|\.(pypirc|npmrc|pgpass|s3cfg|git-credentials|ssh|aws|azure|kube|gnupg|docker|kaggle|huggingface|mlops-infra)"
 )
 _LARGE_CACHE = 10 * 2**20
+_ALWAYS_KEPT = 16 * 2**20
+"""The bytes of a pod's small results that no lack of room deletes."""
+_BLOCK = 4096
 
 
 def may_have_results(path: Path) -> bool:
@@ -57,13 +62,61 @@ def leftovers_among(left_out: Mapping[str, str]) -> list[str]:
     return sorted(path for path in paths if not _LOGIN_OF_A_TOOL.fullmatch(path.rpartition("/")[2]))
 
 
-def note_leftovers(spool: Path, paths: Collection[str]) -> None:
+def behind_link(path: str, followed: Mapping[str, str]) -> str:
+    """Returns where the pod had a path that leads through one of the `followed` links, or else nothing."""
+    for link in (path, *parents_of(path)):
+        if link in followed:
+            return followed[link] + path[len(link) :]
+    return ""
+
+
+def note_leftovers(spool: Path, paths: Collection[str], followed: Mapping[str, str]) -> None:
     """Has these paths of a snapshot stay in a spool. A disk that is too full for the note needs their room."""
+    if paths:
+        _write_list(spool, [behind_link(path, followed).removeprefix("/") or path_in_spool(path) for path in paths])
+    else:
+        forget_leftovers(spool)
+
+
+def forget_leftovers(spool: Path) -> None:
     with suppress(OSError):
-        if paths:
-            write_file(spool / LEFTOVERS, json.dumps(list(map(path_in_spool, paths))).encode())
-        else:
-            (spool / LEFTOVERS).unlink(missing_ok=True)
+        (spool / LEFTOVERS).unlink()
+
+
+def _write_list(spool: Path, paths: Collection[str]) -> None:
+    with suppress(OSError):
+        write_file(spool / LEFTOVERS, json.dumps(sorted(paths)).encode())
+
+
+def _read_list(spool: Path) -> set[str]:
+    try:
+        return set(map(str, json.loads(read_file(spool / LEFTOVERS))))
+    except FileNotFoundError:
+        return set()
+
+
+def keep_only_small_results(spool: Path) -> bool:
+    """Deletes a spool's leftovers except for the small files of the project. Returns False if it has none of these.
+
+    Such a file may be a small model, or a model's settings, that is withheld for a secret. Its room would help nobody.
+    """
+    sizes = {}
+    with suppress(ValueError, TypeError):
+        for path in _read_list(spool):
+            with suppress(OSError):
+                status = (spool / path).lstat()
+                if path.startswith(f"{PROJECT}/") and stat.S_ISREG(status.st_mode) and status.st_size < SMALL:
+                    sizes[path] = max(status.st_size, _BLOCK)
+    staying = set()
+    room = _ALWAYS_KEPT
+    for path in sorted(sizes, key=lambda path: sizes[path]):
+        room -= sizes[path]
+        if room >= 0:
+            staying.add(path)
+    if staying:
+        _clear(spool, lambda _: False, (), staying)
+        _write_list(spool, staying)
+    return bool(staying)
 
 
 def clear_spool(spool: Path, is_spared: Callable[[str], bool], results: Collection[str] = ()) -> None:
@@ -71,9 +124,10 @@ def clear_spool(spool: Path, is_spared: Callable[[str], bool], results: Collecti
 
     `is_spared` gets each name in work/, and says whether all of it stays.
     """
-    leftovers = set()
-    with suppress(FileNotFoundError):
-        leftovers = set(map(str, json.loads(read_file(spool / LEFTOVERS))))
+    _clear(spool, is_spared, results, _read_list(spool))
+
+
+def _clear(spool: Path, is_spared: Callable[[str], bool], results: Collection[str], leftovers: set[str]) -> None:
     staying = {*results, *leftovers}
     above = {parent for path in staying for parent in parents_of(path)}
 
