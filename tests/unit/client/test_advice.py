@@ -108,6 +108,41 @@ def test_the_words_of_other_programs(output, option):
     assert option in explain_failure(output, 1, RECIPE, "580.1, 7.0, V100").remedy
 
 
+@pytest.mark.parametrize(
+    ("output", "problem"),
+    [
+        ("JaxRuntimeError: RESOURCE_EXHAUSTED: Failed to allocate request for 2GiB on device ordinal 0", "The GPU ran"),
+        ("torch.OutOfMemoryError: Allocation on device", "The GPU ran"),
+        (
+            "ResourceExhaustedError: {{function_node Mul/device:GPU:0}} failed to allocate memory [Op:Mul]",
+            "The GPU ran",
+        ),
+        ("OOM when allocating tensor with shape[9] on /task:0/device:GPU:0 by allocator GPU_0_bfc", "The GPU ran"),
+        ("OOM when allocating tensor with shape[9] on /task:0/device:CPU:0 by allocator cpu", "main memory"),
+        ("JaxRuntimeError: RESOURCE_EXHAUSTED: Out of memory allocating 4000000000000 bytes.", "main memory"),
+        ("RuntimeError: Backend 'cuda' failed to initialize: no device", "needs a GPU"),
+        ("RuntimeError: The NVIDIA driver on your system is too old (found version 12040).", "newer CUDA"),
+        ("RuntimeError: unable to write to file </torch_7_12_0>: No space left on device (28)", "Its shared memory"),
+        ("RuntimeError: Input type (torch.FloatTensor) and weight type (torch.cuda.FloatTensor) should", "devices"),
+        ("RuntimeError: Input type (torch.cuda.FloatTensor) and weight type (torch.FloatTensor) should", "devices"),
+    ],
+)
+def test_the_errors_of_gpus_and_memory_are_told_apart(output, problem):
+    assert problem in explain_failure(output, 1, RECIPE, "").problem
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        "sqlalchemy.exc.OperationalError: out of shared memory",
+        "RuntimeError: Input type (torch.cuda.HalfTensor) and weight type (torch.cuda.FloatTensor) should be the same",
+        "UserWarning: CUDA initialization: The NVIDIA driver on your system is too old",
+    ],
+)
+def test_similar_words_with_another_cause_get_no_advice(output):
+    assert not explain_failure(output, 1, RECIPE, "").problem
+
+
 @pytest.mark.parametrize("code", ["import pkg_resources", "from os import gone", "os.gone", "import broken"])
 def test_a_failed_import_offers_the_date_of_an_older_project(after, code):
     assert after(code, OLD).remedy.endswith("--as-of 2023-07-24.")

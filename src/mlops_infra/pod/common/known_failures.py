@@ -39,6 +39,12 @@ _PRIVATE_GIT = Failure(
 _FULL_DISK = Failure("No space left on device", "The disk, or /dev/shm, is full.", DISK_REMEDY)
 
 _FULL_GPU = Failure("CUDA out of memory", "The GPU ran out of memory.", "Use smaller batches, or a smaller model.")
+_FULL_SHARED_MEMORY = Failure(
+    # PostgreSQL says "out of shared memory" too, about its locks.
+    r"unable to allocate shared memory\(shm\)|workers are out of shared memory|insufficient shared memory \(shm\)",
+    "Its shared memory, /dev/shm, is full.",
+    "Use fewer DataLoader workers, a smaller prefetch_factor or smaller batches, or raise --memory.",
+)
 
 NO_INPUT = Failure(
     r"EOFError: EOF when reading a line|\bBdbQuit\b|in _raw_input\n(.*\n){1,3}EOFError|click\.exceptions\.Abort",
@@ -62,7 +68,8 @@ RESUMING_TRAINER = (
 NO_GPU = Failure(
     r"No CUDA GPUs are available|Found no NVIDIA driver|Torch not compiled with CUDA enabled|cudaErrorNoDevice"
     r"|CUDA driver version is insufficient|no CUDA-capable device is detected|No supported gpu backend found"
-    r"|Unknown backend:? '?(gpu|cuda)|Unable to initialize backend 'cuda'|ProcessGroupNCCL is only supported with GPUs"
+    r"|Unknown backend:? '?(gpu|cuda)|Unable to initialize backend 'cuda'|Backend 'cuda' failed to initialize"
+    r"|ProcessGroupNCCL is only supported with GPUs"
     r"|CUDAAccelerator.? can not run on your system|Attempting to deserialize object on a CUDA device but",
     "It needs a GPU, and this run has none.",
     "Add --gpus 1, or let the program use the CPU. `torch.load` then needs map_location='cpu'.",
@@ -76,6 +83,7 @@ TOO_FEW_GPUS = Failure(
 )
 
 ANYWHERE = (
+    _FULL_SHARED_MEMORY._replace(pattern=r"file </torch_\w+>: No space left on device"),
     _FULL_DISK,
     NEWER_LIBCUDA,
     _FULL_GPU,
@@ -91,17 +99,27 @@ IN_THE_LAST_ERROR = (
     NO_INPUT,
     NO_GPU,
     TOO_FEW_GPUS,
+    Failure(
+        # XLA and TensorFlow have nearly the same words for a GPU, so this row comes first.
+        r"RESOURCE_EXHAUSTED: Out of memory allocating|device:CPU:\d+ by allocator",
+        "It has asked for more main memory than there is.",
+        "Use smaller batches or a smaller model, or raise --memory.",
+    ),
     _FULL_GPU._replace(
-        pattern=r"RESOURCE_EXHAUSTED: .*(Out of memory|OOM)|OOM when allocating tensor|cupy\S*OutOfMemoryError"
+        pattern=r"RESOURCE_EXHAUSTED: .*(Out of memory|OOM|Failed to allocate request for)|OOM when allocating tensor"
+        r"|device:GPU:\d+\}\} failed to allocate memory|cupy\S*OutOfMemoryError|OutOfMemoryError: Allocation on device"
         r"|CUDA error: out of memory|CUBLAS_STATUS_ALLOC_FAILED|cudaErrorMemoryAllocation"
     ),
+    _FULL_SHARED_MEMORY,
     Failure(
-        r"unable to allocate shared memory|out of shared memory|insufficient shared memory",
-        "Its shared memory, /dev/shm, is full.",
-        "Use fewer DataLoader workers, a smaller prefetch_factor or smaller batches, or raise --memory.",
+        # With the same words torch only warns, if the program then uses the CPU.
+        "RuntimeError: The NVIDIA driver on your system is too old",
+        "Its torch was built for a newer CUDA than the node's driver supports.",
+        "Use an image or a torch for an older CUDA, or ask the administrator for a newer driver.",
     ),
     Failure(
-        "Expected all tensors to be on the same device",
+        r"Expected all tensors to be on the same device"
+        r"|Input type \(torch\.(\w+\) and weight type \(torch\.cuda\.\w+|cuda\.\w+\) and weight type \(torch\.\w+)\)",
         "It has computed with tensors on different devices.",
         "Move the model and each batch to the same one with `.to(device)`.",
     ),
