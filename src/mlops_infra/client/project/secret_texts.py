@@ -1,6 +1,8 @@
 """Guesses whether a value is a secret, and whether a file is one of those in which programs usually keep secrets.
 
 A guess only makes `mlops` ask. Templates, encrypted files and references to a secret that is elsewhere have none.
+The guess in `pod.contract.credentials` is another one on purpose. It decides what a run masks or withholds, so it also
+takes a login such as `postgres:postgres` for a secret, which must not stop a command.
 """
 
 from __future__ import annotations
