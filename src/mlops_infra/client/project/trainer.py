@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from mlops_infra.client.project.files import lenient_text_of, scripts_among
-from mlops_infra.client.project.shell_commands import certain_calls
+from mlops_infra.client.project.shell_commands import Call
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.pod.common.known_failures import NO_RESUMING_NEEDED, RESUMING_TRAINER
 
@@ -14,9 +14,9 @@ _USES_LIBRARY = re.compile(r"(?m)^[ \t]*(from|import) (transformers|trl|sentence
 _CREATES_TRAINER = re.compile(r"Trainer\(")
 
 
-def notices_about_trainer(tree: Tree, command: Sequence[str]) -> Iterator[str]:
+def notices_about_trainer(tree: Tree, calls: Sequence[Call]) -> Iterator[str]:
     """Yields a notice for each script of the command that starts its Trainer at step 0 every time."""
-    words = [word for call in certain_calls(tree, command) for word in call.words]
+    words = [word for call in calls for word in call.words]
     for script in scripts_among(tree, words, ".py"):
         code = re.sub(r"(?m)^[ \t]*#.*", "", lenient_text_of(tree, script))
         has_trainer = _USES_LIBRARY.search(code) and _CREATES_TRAINER.search(code) and ".train()" in code

@@ -214,7 +214,7 @@ def _notices_about_program(tree: Tree, recipe: Recipe, calls: Sequence[Call]) ->
     yield from notices_about_tools(tree, recipe, calls)
     yield from unreachable(tree, recipe)
     if recipe.kind == "run":
-        yield from notices_about_trainer(tree, recipe.command)
+        yield from notices_about_trainer(tree, calls)
 
 
 def _with_model(  # noqa: PLR0917
