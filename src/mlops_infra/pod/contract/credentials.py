@@ -15,6 +15,10 @@ _LOGIN_IN_A_VALUE = re.compile(r"(?i)://[^/\s]*@|(password|pwd|token|key|sig)=")
 _RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)[a-z\d]{20}")
 _SHORT_RANDOM_VALUE = re.compile(r"(?i)(?<![a-z\d])(?=[a-z]*\d)(?=\d*[a-z])[a-z\d]{12}|[a-z\d]{32}")
 """What a value needs if its name is that of a credential. Settings such as `val_top5_acc` have shorter words."""
+_UUID = re.compile(r"(?i)[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}")
+_NAME_OF_A_PASSWORD = re.compile(r"(?i)pass(word|wd|phrase)$")
+_CHOSEN_PASSWORD = re.compile(r"(?=.*\d)(?=.*[a-zA-Z]).{8}")
+"""People's passwords are too short to look random."""
 _NAME_OF_A_DIGEST = re.compile(r"(?i)REVISION|COMMIT|SHA|HASH|DIGEST")
 
 
@@ -26,7 +30,11 @@ def has_secret_value(name: str, value: str) -> bool:
     """Whether the value itself looks like a token or has a login. `METRIC_KEY=val_loss` has only the name of one."""
     if _LOGIN_IN_A_VALUE.search(value):
         return True
+    if _NAME_OF_A_PASSWORD.search(name) and _CHOSEN_PASSWORD.match(value):
+        return True
     if NAME_OF_A_CREDENTIAL.search(name) and (_SHORT_RANDOM_VALUE.search(value) or _has_base64(value)):
+        return True
+    if NAME_OF_A_CREDENTIAL.search(name) and _UUID.fullmatch(value):
         return True
     return bool(_RANDOM_VALUE.search(value)) and not _NAME_OF_A_DIGEST.search(name)
 

@@ -72,7 +72,7 @@ _WORKS_DIFFERENTLY = Advice(
 )
 _NO_ACCESS_TO_GPU = Advice(
     "It has a GPU, but its library cannot use it.",
-    "Install a build of that library for CUDA, and do not set CUDA_VISIBLE_DEVICES. "
+    "Install a build of that library for a CUDA that the node's driver supports, and do not set CUDA_VISIBLE_DEVICES. "
     "If that is so already, ask your administrator to run `mlops-infra doctor`.",
 )
 
