@@ -366,6 +366,34 @@ def test_one_url_lists_and_chooses_what_a_key_may_use(team, router):
     assert chosen(form, **{"Content-Type": "multipart/form-data; boundary=b"})["key"] == "Bearer of-code"
 
 
+NESTED = '{"model": "chat", "a": ' * 30 + '"\\"model\\": \\\\"' + "}" * 30
+
+
+@pytest.mark.parametrize(
+    ("body", "content_type"),
+    [
+        (r'{"model": "org\/Code"}', "application/json"),
+        (r'{"model": "org\u002FCode"}', "application/json"),
+        (f'{{"user": "model", "tools": [{NESTED}], "model" : "code"}}', "application/json"),
+        (
+            "--b\r\nContent-Type: text/plain\r\nContent-Disposition: form-data; name=model\r\n\r\ncode\r\n--b--\r\n",
+            'multipart/form-data; boundary="b"',
+        ),
+    ],
+    ids=["PHP", "escaped", "nested", ".NET"],
+)
+def test_one_url_finds_the_model_as_common_clients_write_it(team, router, body, content_type):
+    team.look("chat", "code")
+    router.keep_routes()
+    answer = router.ask("all-models-apps", "/v1/completions", "team", body, **{"Content-Type": content_type})
+    assert answer[1] == {"size": len(body), "key": "Bearer of-code"}
+
+
+@pytest.mark.parametrize("body", ["[" * 8_000_000, '{"model": {}}', '"\\', f'{{"tools": {NESTED}}}'], ids=len)
+def test_one_url_refuses_a_body_without_a_model(router, body):
+    assert router.ask("all-models-apps", "/v1/completions", "team", body)[0] == 400
+
+
 def test_a_public_model_never_sees_the_teams_key(team, router):
     team.serve("open", model="org/Open", public=True)
     router.keep_routes()

@@ -21,6 +21,8 @@ _LUA = r"""
 local routes = nil
 -- By endpoint, the time at which each request that is held was last seen. One whose caller has left just ends.
 local held = {}
+-- The search for `model` ends after so many quotes and brackets, because it takes time from other requests.
+local MOST_JSON_MARKS = 200000
 
 local function quoted(text)
   return '"' .. text:gsub('[%c"\\]', function(c) return string.format("\\u%04x", c:byte()) end) .. '"'
@@ -220,13 +222,60 @@ core.register_action("admit_shared", {"http-req"}, function(txn)
   txn:set_var("txn.is_stranger", not is_known)
 end)
 
+local function model_in_form(body)
+  for _, spelling in ipairs({'; name="model"', "; name=model\r", "; name=model;"}) do
+    local field = body:find(spelling, 1, true)
+    if field then
+      return body:sub(field, field + 1000):match("\r\n\r\n(.-)\r\n")
+    end
+  end
+end
+
+local function is_escaped(body, position)
+  local before = position - 1
+  while body:sub(before, before) == "\\" do
+    before = before - 1
+  end
+  return (position - before) % 2 == 0
+end
+
+local function unescaped(text)
+  return (text:gsub("\\u(%x%x%x%x)", function(code) return utf8.char(tonumber(code, 16)) end):gsub("\\/", "/"))
+end
+
+-- HAProxy's `json_query` gives up at 20 levels, and at a name with `\/` or `\u`. This follows only quotes and brackets.
+local function model_in_json(body)
+  local depth, position, opening = 0, 0, nil
+  for _ = 1, MOST_JSON_MARKS do
+    if opening then
+      position = body:find('"', position + 1, true)
+    else
+      position = body:find('[]["{}]', position + 1)
+    end
+    if not position then
+      return nil
+    end
+    local mark = body:sub(position, position)
+    if mark ~= '"' then
+      depth = depth + ((mark == "{" or mark == "[") and 1 or -1)
+    elseif not opening then
+      opening = position
+    elseif not is_escaped(body, position) then
+      local is_model = depth == 1 and position == opening + 6 and body:sub(opening, position) == '"model"'
+      local name = is_model and body:sub(position + 1, position + 1000):match('^%s*:%s*"([^"]*)"')
+      if name then
+        return unescaped(name)
+      end
+      opening = nil
+    end
+  end
+end
+
 local function asked_model(txn)
   if (txn.sf:req_fhdr("content-type") or ""):lower():find("^multipart/form%-data") then
-    local body = txn.sf:req_body()
-    local _, field = body:find('; name="model"', 1, true)
-    return field and body:sub(field, field + 1000):match("\r\n\r\n(.-)\r\n")
+    return model_in_form(txn.sf:req_body())
   end
-  return txn:get_var("txn.model")
+  return txn:get_var("txn.model") or model_in_json(txn.sf:req_body())
 end
 
 core.register_action("route_shared", {"http-req"}, function(txn)
