@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from local_replica import python_for_models
-from mlops_infra.pod.serving.differences import compare, paired, rows_in
+from mlops_infra.pod.serving.answer_rows import paired_rows
+from mlops_infra.pod.serving.differences import compare
 
 pytestmark = pytest.mark.tools
 
@@ -28,7 +29,7 @@ def rejected_share(trials, kind, count):
     draws = 200 // count if count else 1
     verdicts = []
     for trial in trials:
-        pairs = paired(*(rows_in(json.dumps({"predictions": trial[name]}).encode()) for name in ("served", kind)))
+        pairs = paired_rows(*(json.dumps({"predictions": trial[name]}).encode() for name in ("served", kind)))
         verdicts += (compare(chance.sample(pairs, count or len(pairs)), set()).is_gross for _ in range(draws))
     return sum(verdicts) / len(verdicts)
 

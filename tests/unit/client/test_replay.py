@@ -1,6 +1,7 @@
 """Replays by the real release, to real gateways, helpers and model servers. Kubernetes and MLflow are stand-ins."""
 
 import json
+import struct
 import subprocess
 import sys
 from contextlib import ExitStack, closing
@@ -8,11 +9,13 @@ from dataclasses import replace
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from secrets import token_hex
 from threading import Thread
 
 import pytest
+from urllib3 import encode_multipart_formdata
 
-from local_replica import free_port, local_gateway, model_server, process, python_for_models
+from local_replica import free_port, local_gateway, model_server, process, python_for_models, until
 from mlops_infra.client.api import EndpointOptions, Options
 from mlops_infra.client.serving import releases, rollback
 from mlops_infra.pod.common.job import Job
@@ -23,7 +26,7 @@ from mlops_infra.pod.jobs.variables import texts_of
 from mlops_infra.pod.serving import release, replay, replay_access, replicas
 from mlops_infra.pod.serving.exchange import Request, send
 from mlops_infra.pod.serving.helper_server import digest_of_permit
-from mlops_infra.pod.serving.replay_pages import ADD, EXAMPLE_FILE, READ, SEND
+from mlops_infra.pod.serving.replay_pages import ADD, EXAMPLE_FILE, READ, READ_LARGE, SEND
 from mlops_infra.pod.serving.sample import LARGEST_BODY
 
 pytestmark = pytest.mark.tools
@@ -143,6 +146,85 @@ def test_bad_models_are_rejected_at_night_with_the_requests_of_earlier_days(loan
         assert "POST ingresses" not in loan.platform.kubernetes.requests
         assert "again, which was rejected" in loan.release(kind, keep=True)[1]
     assert not any((gateway.folder / "permit").read_text() for gateway in loan.gateways.values())
+
+
+class Classifier(BaseHTTPRequestHandler):
+    """A stand-in for the model server with a picture model. It refuses a body without the headers that it needs."""
+
+    def log_message(self, *_):
+        pass
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        kind = self.headers.get("Content-Type", "")
+        chosen = body.count(b"dog") + self.server.shift
+        label = ("cat", "dog", "owl")[chosen % 3]
+        status, answer = 200, json.dumps({"predictions": [{"label": label, "score": 0.9}]}).encode()
+        if head := self.headers["Inference-Header-Content-Length"]:
+            tensor = {"name": "y", "datatype": "FP32", "shape": [1, 3], "parameters": {"binary_data_size": 12}}
+            answer = json.dumps(json.loads(body[: int(head)]) | {"outputs": [tensor]}).encode()
+            answer += struct.pack("<3f", *(4 if number == chosen % 3 else -2 for number in range(3)))
+        elif self.headers["Accept"] == "text/event-stream":
+            answer = b"data: %s\n\n" % answer
+        elif kind != "image/jpeg" and not body.startswith(f"--{kind.partition('boundary=')[2]}\r\n".encode()):
+            status = 415
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(answer)))
+        self.end_headers()
+        self.wfile.write(answer)
+
+
+@pytest.fixture
+def classifiers(models, monkeypatch):
+    with ExitStack() as stack:
+        for kind, shift in (("pictures", 0), ("permuted", 1)):
+            server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Classifier))
+            server.shift = shift
+            Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+            stack.callback(server.shutdown)
+            monkeypatch.setitem(models, kind, (models["good"][0], server.server_port))
+        yield
+
+
+@pytest.mark.usefixtures("classifiers")
+def test_photos_forms_tensors_and_streams_are_replayed_and_handed_on(loan):
+    loan.release("pictures1")
+    photo = bytes(range(256)) * 12_000
+    form, form_type = encode_multipart_formdata({"file": ("a.jpg", photo + b"dog")})
+    head = b'{"model_name": "m"}'
+    for body, headers in (
+        (photo, {"Content-Type": "image/jpeg"}),
+        (form, {"Content-Type": form_type}),
+        (head + photo, {"Inference-Header-Content-Length": str(len(head))}),
+        (b"{}", {"Accept": "text/event-stream"}),
+    ):
+        request("POST", f"http://127.0.0.1:{loan.served.port}/invocations", body, KEY | headers, timeout=30)
+    code, said = loan.release("pictures2")
+    assert code == 0 and "0 of 4 answers differ" in said, said
+    code, said = loan.release("permuted")
+    assert code == 1 and "4 of 4 answers differ" in said and loan.serves == "pictures2", said
+
+
+@pytest.mark.usefixtures("classifiers")
+def test_a_folder_of_pictures_judges_a_model_without_callers(loan, write):
+    write({"pets/cat.jpg": b"\xffcat", "pets/dog.jpg": b"\xffdog"})
+    assert loan.release("pictures", check="pets")[0] == 0
+    assert "2 of 2 answers differ" in loan.release("permuted", keep=True)[1]
+
+
+def test_a_helper_of_release_0_6_names_no_large_requests_and_no_headers(loan, monkeypatch):
+    def post_as_then(access, page, *rest, real=replay_access.Access._post):
+        answer = real(access, page, *rest)
+        if page != READ:
+            return answer
+        for sampled in answer["requests"]:
+            del sampled["headers"]
+        return {"requests": answer["requests"]}
+
+    loan.release("good")
+    loan.call(STUDENT)
+    monkeypatch.setattr(replay_access.Access, "_post", post_as_then)
+    assert "3 of 3 answers differ" in loan.release("opposite")[1]
 
 
 def test_no_replica_logs_the_values_of_a_replayed_request(loan, models):
@@ -288,7 +370,7 @@ def test_the_helper_admits_only_the_present_permit(engine):
     for noted in (None, "", digest_of_permit("another")):
         if noted is not None:
             (engine.folder / "permit").write_text(noted)
-        for page in (READ, ADD, SEND):
+        for page in (READ, READ_LARGE, ADD, SEND):
             for permit in ("", "key", "permit", noted or ""):
                 with pytest.raises(RequestError, match="403"):
                     post(engine, page, None, permit)
@@ -313,8 +395,28 @@ def test_the_sample_has_only_whole_answered_bodies_and_no_replays(engine):
             post(engine, SEND, {"request": asked, "host": "a.test", "seconds": 4 if status else 1e-4})["status"]
             == status
         )
-    sampled = list(map(Request.from_json, post(engine, READ, {})["requests"]))
-    assert sampled == [Request("/v1/completions", body) for body in (long, chunked)]
+    assert sample_of(engine) == [Request("/v1/completions", body) for body in (long, chunked)]
+
+
+def sample_of(gateway):
+    sample = post(gateway, READ, {})
+    for name in sample["large"]:
+        sample["requests"] += post(gateway, READ_LARGE, {"large": name})["requests"]
+    return list(map(Request.from_json, sample["requests"]))
+
+
+def test_large_bodies_reach_the_sample_whole_also_after_callers_have_broken_off(engine):
+    (engine.folder / "permit").write_text(digest_of_permit("permit"))
+    for _ in range(3):
+        with closing(HTTPConnection("127.0.0.1", engine.port, 30)) as connection:
+            connection.request("POST", "/v1/completions", b"{", KEY | {"Content-Length": str(LARGEST_BODY)})
+    until(lambda: engine.counts().statuses.total() == 3)
+    whole, chunked = (b'{"prompt": "%s"}' % token_hex(2_000_000).encode() for _ in range(2))
+    for body in (whole, iter([chunked[:9], chunked[9:]])):
+        with closing(HTTPConnection("127.0.0.1", engine.port, 30)) as connection:
+            connection.request("POST", "/v1/completions", body, KEY)
+            assert connection.getresponse().read() == b"data: {}\n\n"
+    assert sample_of(engine) == [Request("/v1/completions", body) for body in (whole, chunked)]
 
 
 def test_callers_are_answered_while_the_gateway_has_no_room_for_the_sample(engine):

@@ -71,7 +71,10 @@ def serve(
     ),
     allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
     check: str = typer.Option(
-        "", "--check", metavar="FILE", help="Requests as JSON or JSON Lines, which the new version has to answer."
+        "",
+        "--check",
+        metavar="FILE",
+        help="Requests that the new version has to answer: JSON, JSON Lines, or a folder of pictures or sound.",
     ),
     allow_different: bool = typer.Option(
         False, "--allow-different", help="Accept a version that answers differently, or refuses earlier requests."

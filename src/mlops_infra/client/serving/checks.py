@@ -5,19 +5,23 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from pathlib import Path
+from typing import TypeVar
 
 from mlops_infra.client.project.decoding import decode
+from mlops_infra.client.serving.check_files import WITH_FILES, Files, are_media, media_in
 from mlops_infra.client.serving.gateway import Program
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import UsageError
 from mlops_infra.pod.serving.exchange import INVOCATIONS, Request
-from mlops_infra.pod.serving.first_request import CHAT, COMPLETIONS, EMBEDDINGS, RERANK
+from mlops_infra.pod.serving.first_request import CHAT, COMPLETIONS, EMBEDDINGS, RERANK, TRANSCRIPTIONS
 
+_Item = TypeVar("_Item")
 _MOST_MEBIBYTES = 8
 _MOST_REQUESTS = 200
 _METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE")
+_OF_UPLOADS = {"path", "method", "file", "form"}
 _PATH_BY_FIELD = {"messages": CHAT, "prompt": COMPLETIONS, "documents": RERANK, "input": EMBEDDINGS}
 _WITH_PATH = 'Write a request as {"path": "/predict", "body": {…}}, or as {"path": "/items?id=1"} for a GET.'
 _AS_BODY = 'Write the body of each request on a line, such as {"inputs": [[1.5, 2]]}.'
@@ -29,27 +33,48 @@ _DECODER = json.JSONDecoder()
 
 def read_checks(name: str, folder: Path, endpoint: str, program: Program) -> bytes:
     """Returns the requests as a release reads them. Raises InfraError, whose text shows none of them."""
-    requests: list[Request] = []
-    for place, value, written in _values_in(_text_of(name, folder), name):
-        if len(requests) == _MOST_REQUESTS:
-            remedy = f"Keep at most {_MOST_REQUESTS}. A request to a model may have many rows."
-            raise UsageError(f"--check: {name} has more than {_MOST_REQUESTS} requests", remedy=remedy)
-        where = f"{place} of {name}"
-        if not isinstance(value, dict):
-            raise UsageError(f"--check: {where} is not an object", remedy=_WITH_PATH if program == "http" else _AS_BODY)
-        if "path" in value:
-            requests.append(_request_of(value, written, where))
-        else:
-            path = _path_for(value, where, endpoint, program)
-            requests.append(Request(path, written.encode(), origin=where))
+    source = folder / os.path.expanduser(name)  # noqa: PTH111 - never fails
+    if program in ("model", "engine") and are_media(source):
+        files = Files(source.parent)
+        requests = [
+            _request_with_files({"file": file}, files, file, endpoint, program) for file in _few(media_in(source), name)
+        ]
+    else:
+        requests = _written_requests(source, name, endpoint, program)
     if not requests:
         raise UsageError(f"--check: {name} has no request", remedy=_WITH_PATH if program == "http" else _AS_BODY)
     return json.dumps([request.to_json() for request in requests]).encode()
 
 
-def _text_of(name: str, folder: Path) -> str:
+def _few(items: Iterable[_Item], name: str) -> Iterator[_Item]:
+    """Yields the items, and raises UsageError at the first one that is too many."""
+    for number, item in enumerate(items):
+        if number == _MOST_REQUESTS:
+            remedy = f"Keep at most {_MOST_REQUESTS}. A request to a model may have many rows."
+            raise UsageError(f"--check: {name} has more than {_MOST_REQUESTS} requests", remedy=remedy)
+        yield item
+
+
+def _written_requests(source: Path, name: str, endpoint: str, program: Program) -> list[Request]:
+    requests = []
+    files = Files(source.parent)
+    for place, value, written in _few(_values_in(_text_of(source, name), name), name):
+        where = f"{place} of {name}"
+        if not isinstance(value, dict):
+            raise UsageError(f"--check: {where} is not an object", remedy=_WITH_PATH if program == "http" else _AS_BODY)
+        if value.keys() & {"file", "form"} and value.keys() <= _OF_UPLOADS:
+            requests.append(_request_with_files(value, files, where, endpoint, program))
+        elif "path" in value:
+            requests.append(_request_of(value, written, where))
+        else:
+            path = _path_for(value, where, endpoint, program)
+            requests.append(Request(path, written.encode(), origin=where))
+    return requests
+
+
+def _text_of(source: Path, name: str) -> str:
     try:
-        with (folder / os.path.expanduser(name)).open("rb") as file:  # noqa: PTH111 - never fails
+        with source.open("rb") as file:
             content = file.read(_MOST_MEBIBYTES * 2**20 + 1)
     except OSError as error:
         remedy = "Give --check the path of the file. With --keep it is that of the last release."
@@ -137,12 +162,36 @@ def _path_for(body: Json, where: str, endpoint: str, program: Program) -> str:
 
 def _request_of(value: Json, written: str, where: str) -> Request:
     if value.keys() - {"path", "method", "body"}:
-        raise UsageError(f"--check: {where} has other fields than path, method and body", remedy=_WITH_PATH)
-    path = value["path"]
+        problem = f"--check: {where} has other fields than path, method and one of body, file and form"
+        raise UsageError(problem, remedy=_WITH_PATH)
+    method = _valid_method(value.get("method", "POST" if "body" in value else "GET"), where)
+    return Request(_valid_path(value["path"], where), _written_body(written).encode(), method=method, origin=where)
+
+
+def _request_with_files(value: Json, files: Files, where: str, endpoint: str, program: Program) -> Request:
+    """Returns a request whose body is a file as it is, or a form."""
+    if "file" in value and "form" in value:
+        raise UsageError(f"--check: {where} has both a file and a form", remedy=WITH_FILES)
+    if "path" not in value and program == "engine":
+        # Sound is the only file that an engine takes.
+        form = value.get("form", {"model": endpoint, "file": f"@{value.get('file')}"})
+        value = {"path": TRANSCRIPTIONS, "form": form}
+    elif "path" not in value and program != "model":
+        raise UsageError(f"--check: {where} has no path", remedy=WITH_FILES)
+    path = _valid_path(value.get("path", INVOCATIONS), where)
+    method = _valid_method(value.get("method", "POST"), where)
+    body, content_type = files.form(value["form"], where) if "form" in value else files.read(value["file"], where)
+    return Request(path, body, content_type, method, origin=where)
+
+
+def _valid_path(path: object, where: str) -> str:
     if not isinstance(path, str) or not re.fullmatch(r"/[!-~]*", path):
         remedy = "Begin it with /, and write spaces and other characters as in a URL, such as %20."
         raise UsageError(f"--check: {where} has no valid path", remedy=remedy)
-    method = str(value.get("method", "POST" if "body" in value else "GET")).upper()
-    if method not in _METHODS:
+    return path
+
+
+def _valid_method(method: object, where: str) -> str:
+    if str(method).upper() not in _METHODS:
         raise UsageError(f"--check: {where} has an unknown method", remedy=f"Give one of {', '.join(_METHODS)}.")
-    return Request(path, _written_body(written).encode(), method=method, origin=where)
+    return str(method).upper()

@@ -106,49 +106,114 @@ core.register_filter("whole", Whole, function(whole) return whole end)
 """
 _SAMPLE_FILTER = f"""
 -- It copies the bodies of answered requests while they pass, and keeps a bounded number until the helper fetches them.
-local LARGEST_BODY, MOST_WAITING, MOST_WAITING_BYTES = {sample.LARGEST_BODY}, 100, {4 * sample.LARGEST_BODY}
-local waiting, waiting_bytes = {{}}, 0
+local LARGEST_BODY, LARGEST_SMALL, MOST_WAITING = {sample.LARGEST_BODY}, {sample.LARGEST_SMALL_BODY}, 100
+local HEADERS = {{"{'", "'.join(sample.HEADERS)}"}}
+local small = {{room = 4 * LARGEST_SMALL, count = 0, bytes = 0}}
+local large = {{room = {sample.BYTES_OF_LARGE_BODIES}, count = 0, bytes = 0}}
+-- A body stays in its pieces, because no request is served while megabytes are joined.
+local waiting = {{}}
+-- The sizes of the large bodies that are being copied, by their filters.
+local copying = setmetatable({{}}, {{__mode = "k"}})
 local Sample = {{id = "sample", flags = filter.FLT_CFG_FL_HTX}}
 Sample.__index = Sample
 
-local function has_room()
-  return #waiting < MOST_WAITING and waiting_bytes < MOST_WAITING_BYTES
+local function queue_for(size)
+  return size > LARGEST_SMALL and large or small
 end
 
 function Sample:new()
-  return has_room() and setmetatable({{size = 0, pieces = {{}}}}, Sample) or nil
+  return setmetatable({{size = 0}}, Sample)
+end
+
+-- Returns whether a body of this size can be kept, and reserves the room for a large one.
+function Sample:reserve(size)
+  copying[self] = nil
+  local queue = queue_for(size)
+  local needed = queue.bytes + size
+  if queue == large then
+    for _, other in pairs(copying) do
+      needed = needed + other
+    end
+  end
+  local fits = size <= LARGEST_BODY and queue.count < MOST_WAITING and needed <= queue.room
+  if fits and queue == large then
+    copying[self] = size
+  end
+  return fits
 end
 
 function Sample:http_headers(txn, message)
   if not message:is_resp() then
-    self.path = txn.f:path()
-    filter.register_data_filter(self, message.channel)
-  elseif self.is_whole and txn.f:status() == 200 and has_room() then
-    -- HAProxy's own count has one more byte for the end of a chunked body.
-    local body = table.concat(self.pieces)
-    table.insert(waiting, #body .. " " .. self.path .. "\\n" .. body)
-    waiting_bytes = waiting_bytes + #body
+    self.length = tonumber(txn.sf:req_fhdr("content-length")) or 0
+    if self:reserve(self.length) then
+      self.head = {{txn.f:path() or "*"}}
+      for _, name in ipairs(HEADERS) do
+        table.insert(self.head, txn.sf:req_fhdr(name))
+      end
+      self.pieces = {{}}
+      filter.register_data_filter(self, message.channel)
+    end
+    return
   end
+  if self.pieces and self.is_whole and txn.f:status() == 200 then
+    -- HAProxy's own count has one more byte for the end of a chunked body.
+    local size = 0
+    for _, piece in ipairs(self.pieces) do
+      size = size + #piece
+    end
+    if self:reserve(size) then
+      local queue = queue_for(size)
+      queue.count = queue.count + 1
+      queue.bytes = queue.bytes + size
+      table.insert(waiting, size .. " " .. table.concat(self.head, "\\n") .. "\\n")
+      table.move(self.pieces, 1, #self.pieces, #waiting + 1, waiting)
+    end
+  end
+  self:end_copy()
+end
+
+function Sample:end_copy()
+  self.pieces = nil
+  copying[self] = nil
 end
 
 function Sample:http_payload(txn, message)
+  if not self.pieces or message:input() == 0 then
+    return
+  end
   self.size = self.size + message:input()
-  if message:input() > 0 and self.size <= LARGEST_BODY then
+  -- A chunked body has no length, so its room is reserved while it grows.
+  if self.length > 0 or self.size <= LARGEST_SMALL or self:reserve(self.size) then
     table.insert(self.pieces, message:body() or "")
+  else
+    self:end_copy()
   end
 end
 
 function Sample:http_end(txn, message)
   if not message:is_resp() then
-    self.is_whole = self.path and self.size <= LARGEST_BODY
+    self.is_whole = true
+  end
+end
+
+function Sample:end_analyze(txn, channel)
+  if channel:is_resp() then
+    self:end_copy()
   end
 end
 
 core.register_filter("sample", Sample, function(sample) return sample end)
 core.register_cli({{"{sample.COMMAND}"}}, "the requests since the last call", function(applet)
-  local requests = table.concat(waiting)
-  waiting, waiting_bytes = {{}}, 0
-  applet:send(requests)
+  local pieces, had_large = waiting, large.count > 0
+  waiting = {{}}
+  small.count, small.bytes, large.count, large.bytes = 0, 0, 0, 0
+  for number, piece in ipairs(pieces) do
+    applet:send(piece)
+    pieces[number] = false
+  end
+  if had_large then
+    collectgarbage()
+  end
 end)
 """
 _SILENCE_REPORT = f"""
@@ -253,7 +318,7 @@ function Limit:new()
 end
 
 function Limit:start_analyze(txn, channel)
-  if not channel:is_resp() then
+  if not channel:is_resp() and txn.sf:req_fhdr("content-length") == "" then
     filter.register_data_filter(self, channel)
   end
 end

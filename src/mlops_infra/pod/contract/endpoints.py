@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 
 from mlops_infra.common.json_types import Json
@@ -59,6 +60,14 @@ LONGEST_WAIT = 600
 def has_helper(pod: Json) -> bool:
     """Whether a pod or a pod template has the container that reloads its gateway's keys and reports its counts."""
     return any(container["name"] == "helper" for container in pod["spec"]["containers"])
+
+
+def gateway_settings(pod: Json) -> Json:
+    """Returns what the helper of a pod or a pod template is told. The fields of `Gateway` differ between releases."""
+    for container in pod["spec"]["containers"]:
+        if container["name"] == "helper":
+            return dict(json.loads(container["command"][-1].replace("$$", "$")))
+    return {}
 
 
 def knows_replay(pod: Json) -> bool:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract import keys
-from mlops_infra.pod.contract.endpoints import has_helper
+from mlops_infra.pod.contract.endpoints import gateway_settings, has_helper
 from mlops_infra.pod.contract.sleep import (
     ALL_MODELS,
     is_language_model,
@@ -53,9 +53,7 @@ def routes_file(situation: Situation, namespace: str) -> tuple[str, bytes]:
 
 def _route(situation: Situation, name: str, deployment: Json) -> Json:
     template = deployment["spec"]["template"]
-    helper = next(container for container in template["spec"]["containers"] if container["name"] == "helper")
-    # Not as a Gateway, whose fields differ between releases.
-    told = json.loads(helper["command"][-1].replace("$$", "$"))
+    told = gateway_settings(template)
     entries = situation.keys.get(name, {})
     is_engine = is_language_model(template)
     canaries, share = situation.canary_of(name)

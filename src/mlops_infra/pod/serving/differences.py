@@ -1,25 +1,18 @@
-"""Compares the predictions of two versions of an MLflow model for the same requests.
+"""Compares the predictions of two versions of a model for the same requests.
 
-The bounds lie between ordinary retrainings and broken models on scikit-learn's data sets, as tried by
-tests/unit/client/test_difference_trials.py.
+The bounds lie between ordinary retrainings and broken models, as tried by tests/unit/client/test_difference_trials.py.
 """
 
 from __future__ import annotations
 
-import math
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Hashable, Mapping
 from dataclasses import dataclass
-from itertools import chain, repeat
-from statistics import fmean
 from typing import Any
 
+from mlops_infra.pod.serving.answer_rows import LABEL, SCORE, Pair
 from mlops_infra.pod.serving.chance import Share, chance_at_rate
-from mlops_infra.pod.serving.sample import json_in
-
-Vector = tuple[float, ...]
-Row = dict[str, Any]
-"""The answer for one row of a request. Its values are vectors of numbers, texts, booleans or None."""
+from mlops_infra.pod.serving.output_kinds import Embedding, Opaque, Output, are_varied, output_for
 
 _GROSS = 0.3
 """The share of differing answers above which a version is rejected."""
@@ -29,26 +22,14 @@ _UNLIKELY = 0.02
 _LOST_CLASS = 0.9
 _FEWEST_OF_A_CLASS = 10
 
-_MOST_CLASSES = 20
-_LONGEST_LABEL = 60
-
-# By how much numbers have to differ.
-_OF_SPREAD = 0.75
-_OF_SIZE = 0.02
-_OF_SIZE_IF_FEW = 0.3
-_OF_PROBABILITIES = 0.25
-_FEW = 10
-
-_MOST_ROWS = 200
-_LARGEST = 1e100
-"""Larger numbers are only compared for equality, because their sums might overflow."""
-
 
 @dataclass(frozen=True)
 class Differences:
     share: Share
     lost_class: Share | None = None
     """The answers of a class that the new version hardly gives to the same rows any more. It may be a rare one."""
+    may_be_chance: bool = True
+    """A retrained classifier changes a few of its answers, but other weights move all embeddings."""
 
     @property
     def is_large(self) -> bool:
@@ -56,7 +37,9 @@ class Differences:
 
     @property
     def is_gross(self) -> bool:
-        return bool(self.lost_class) or (self.is_large and chance_at_rate(self.share, _ORDINARY) <= _UNLIKELY)
+        if self.lost_class:
+            return True
+        return self.is_large and (not self.may_be_chance or chance_at_rate(self.share, _ORDINARY) <= _UNLIKELY)
 
     def __str__(self) -> str:
         text = f"{self.share.bad} of {self.share.total} answers differ from the served version's"
@@ -65,102 +48,68 @@ class Differences:
         return text
 
 
-def rows_in(body: bytes) -> list[Row]:
-    """Returns the rows of an answer of the model server, or evenly spaced ones if there are many."""
-    content = json_in(body)
-    rows: Any = [content]
-    if isinstance(content, dict) and "predictions" in content:
-        rows = content["predictions"]
-        if not isinstance(rows, list):
-            rows = [rows]
-    elif isinstance(content, dict) and content.keys() >= {"model_name", "outputs"}:
-        rows = _rows_of_tensors(content["outputs"])
-    elif content is None:
-        rows = []
-    return [dict(_fields_of(row, "")) for row in rows[:: len(rows) // _MOST_ROWS + 1]]
+class Repetitions:
+    """Tells the random outputs of a version from those that only rounding moves, by its repeated answers."""
+
+    def __init__(self) -> None:
+        self._rows = defaultdict[str, set[Hashable]](set)
+        self._moved = defaultdict[str, set[Hashable]](set)
+
+    def add(self, pairs: Mapping[Hashable, Pair]) -> None:
+        """Takes the first and a later answer for each row. A row has the same key each time."""
+        outputs = {name: output_for(name, values) for name, values in _columns_of(pairs.values()).items()}
+        for row, (first, later) in pairs.items():
+            for name, value in first.items():
+                self._rows[name].add(row)
+                if name not in later or not outputs[name].is_rounding(value, later[name]):
+                    self._moved[name].add(row)
+
+    @property
+    def has_moved(self) -> bool:
+        return bool(self._moved)
+
+    def unsteady_fields(self) -> set[str]:
+        """Returns the random ones. Rounding also changes a class, but only in the few rows with a near tie."""
+        unsteady = set()
+        for name, moved in self._moved.items():
+            rows = len(self._rows[name])
+            if len(moved) == rows or len(moved) > max(_GROSS * rows, 1):
+                unsteady.add(name)
+        return unsteady
 
 
-def _rows_of_tensors(tensors: list[Any]) -> list[Any]:
-    rows = defaultdict[int, Row](dict)
-    for tensor in tensors:
-        count = max(tensor["shape"][0], 1) if tensor["shape"] else 1
-        width = len(tensor["data"]) // count
-        for number in range(count):
-            rows[number][tensor["name"]] = tensor["data"][number * width : (number + 1) * width]
-    return list(rows.values())
-
-
-def _fields_of(value: Any, name: str) -> Iterator[tuple[str, Any]]:
-    numbers = value if isinstance(value, list) else [value]
-    if numbers and all(type(number) in (int, float) and abs(number) < _LARGEST for number in numbers):
-        yield f"{name}[{len(numbers)}]", tuple(map(float, numbers))
-    elif isinstance(value, dict | list):
-        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from _fields_of(item, f"{name}/{key}")
-    else:
-        yield name, value
-
-
-def paired(first: list[Row], second: list[Row]) -> list[tuple[Row, Row]]:
-    """Returns each row of the first answer with its counterpart, which may be missing."""
-    return list(zip(first, chain(second, repeat({})), strict=False))
-
-
-def unsteady_fields(pairs: Sequence[tuple[Row, Row]]) -> set[str]:
-    """Returns those in which two answers of one version differ by more than rounding."""
-    return {name for first, second in pairs for name in first if not _is_same(first[name], second.get(name))}
-
-
-def _is_same(first: Any, second: Any) -> bool:
-    if isinstance(first, tuple) and isinstance(second, tuple):
-        return math.dist(first, second) <= 1e-3 * math.hypot(*first)
-    return bool(first == second)
-
-
-def compare(pairs: Sequence[tuple[Row, Row]], unsteady: set[str]) -> Differences:
-    """Takes the old and the new answer for each row. Free texts are not compared, because any change alters them."""
-    columns = defaultdict[str, list[Any]](list)
-    for old, _ in pairs:
-        for name in old.keys() - unsteady:
-            columns[name].append(old[name])
-    tolerances = {name: _tolerance_for(values) for name, values in columns.items() if not _is_free_text(values)}
+def compare(pairs: Collection[Pair], unsteady: set[str]) -> Differences:
+    """Takes the old and the new answer for each row."""
+    outputs = _outputs_to_compare({name: values for name, values in _columns_of(pairs).items() if name not in unsteady})
     share = Counter[bool]()
-    classes = defaultdict[tuple[str, Any], Counter[bool]](Counter)
+    classes = defaultdict[tuple[str, Hashable], Counter[bool]](Counter)
     for old, new in pairs:
-        differs = {name: _differs(old, new, name, tolerances[name]) for name in old.keys() & tolerances.keys()}
+        names = old.keys() & outputs.keys()
+        differs = {name: name not in new or outputs[name].differs(old[name], new[name]) for name in names}
         if differs:
             share[any(differs.values())] += 1
         for name, is_different in differs.items():
-            if not tolerances[name]:
-                classes[name, old[name]][is_different] += 1
+            if outputs[name].has_classes:
+                classes[name, outputs[name].class_of(old[name])][is_different] += 1
     shares = (Share(counts[True], counts.total()) for counts in classes.values())
     lost = (of_class for of_class in shares if of_class.total >= _FEWEST_OF_A_CLASS and of_class.fraction > _LOST_CLASS)
-    return Differences(Share(share[True], share.total()), next(lost, None))
+    are_embeddings = all(isinstance(output, Embedding) for output in outputs.values())
+    return Differences(Share(share[True], share.total()), next(lost, None), may_be_chance=not are_embeddings)
 
 
-def _is_free_text(values: list[Any]) -> bool:
-    return any(isinstance(value, str) and len(value) > _LONGEST_LABEL for value in values)
+def _columns_of(pairs: Collection[Pair]) -> dict[str, list[Any]]:
+    columns = defaultdict[str, list[Any]](list)
+    for old, _ in pairs:
+        for name, value in old.items():
+            columns[name].append(value)
+    return columns
 
 
-def _differs(old: Row, new: Row, name: str, tolerance: float) -> bool:
-    if name not in new:
-        return True
-    if isinstance(old[name], tuple):
-        return math.dist(old[name], new[name]) > tolerance
-    return bool(old[name] != new[name])
-
-
-def _tolerance_for(values: list[Any]) -> float:
-    """Returns how far a new value of this field may be from the old one, and 0 for classes."""
-    vectors: list[Vector] = [value for value in values if isinstance(value, tuple)]
-    numbers = list(chain.from_iterable(vectors))
-    if len(numbers) == len(vectors) and all(number.is_integer() and abs(number) <= _MOST_CLASSES for number in numbers):
-        return 0
-    centre = [fmean(column) for column in zip(*vectors, strict=True)]
-    spread = math.hypot(*(math.dist(vector, centre) for vector in vectors)) / math.sqrt(len(vectors))
-    size = fmean(math.hypot(*vector) for vector in vectors)
-    # A few answers say little about how far the model's answers are apart.
-    least = size * (_OF_SIZE_IF_FEW if len(set(vectors)) < _FEW else _OF_SIZE)
-    if all(0 <= number <= 1 for number in numbers):
-        least = max(least, _OF_PROBABILITIES)
-    return max(_OF_SPREAD * spread, least)
+def _outputs_to_compare(columns: dict[str, list[Any]]) -> dict[str, Output]:
+    outputs = {name: output_for(name, values) for name, values in columns.items()}
+    for name, values in columns.items():
+        # More training changes how sure a classifier is. If it mostly gives one label, the score is all that it says.
+        if name.endswith(LABEL) and are_varied(map(outputs[name].class_of, values)):
+            outputs.pop(name.removesuffix(LABEL) + SCORE, None)
+    readable = {name: output for name, output in outputs.items() if not isinstance(output, Opaque)}
+    return readable or outputs

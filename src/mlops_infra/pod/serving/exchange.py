@@ -13,27 +13,33 @@ from mlops_infra.common.json_types import Json
 
 JSON = "application/json"
 INVOCATIONS = "/invocations"
-_LONGEST_ANSWER = 2**20
+LONGEST_ANSWER = 2**20
 
 
 @dataclass(frozen=True)
 class Request:
-    """`origin` says where it comes from, unless a caller has sent it."""
+    """`origin` says where it comes from, unless a caller has sent it. `headers` are others that the body needs."""
 
     path: str
     body: bytes = field(default=b"", repr=False)
     content_type: str = JSON
     method: str = "POST"
     origin: str = field(default="", compare=False)
+    headers: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def media_type(self) -> str:
+        return self.content_type.partition(";")[0].strip().lower()
 
     def to_json(self) -> Json:
         return vars(self) | {"body": b64encode(self.body).decode()}
 
     @classmethod
     def from_json(cls, values: Json) -> Request:
-        return cls(
-            values["path"], b64decode(values["body"]), values["content_type"], values["method"], values["origin"]
-        )
+        # Release 0.6 knows no headers.
+        headers = tuple(map(tuple, values.get("headers", ())))
+        body = b64decode(values["body"])
+        return cls(values["path"], body, values["content_type"], values["method"], values["origin"], headers)
 
 
 @dataclass(frozen=True)
@@ -55,7 +61,8 @@ class Answer:
 def send(host: str, port: int, request: Request, headers: Mapping[str, str], seconds: float) -> Answer:
     """Returns the answer. After so many seconds it closes the connection, which makes an engine stop its work."""
     began = time.monotonic()
-    if request.body:
+    headers = {**dict(request.headers), **headers}
+    if request.body and request.content_type:
         headers = {**headers, "Content-Type": request.content_type}
     body = bytearray()
     try:
@@ -63,7 +70,7 @@ def send(host: str, port: int, request: Request, headers: Mapping[str, str], sec
             connection.request(request.method, request.path, request.body or None, headers)
             line = connection.sock
             with connection.getresponse() as response:
-                while len(body) < _LONGEST_ANSWER and not response.isclosed() and response.length != 0:
+                while len(body) < LONGEST_ANSWER and not response.isclosed() and response.length != 0:
                     left = seconds - (time.monotonic() - began)
                     if left <= 0:
                         raise TimeoutError
@@ -74,4 +81,4 @@ def send(host: str, port: int, request: Request, headers: Mapping[str, str], sec
                     body += piece
     except (OSError, HTTPException):
         return Answer(0, seconds=time.monotonic() - began)
-    return Answer(response.status, bytes(body), time.monotonic() - began)
+    return Answer(response.status, bytes(body[:LONGEST_ANSWER]), time.monotonic() - began)

@@ -11,9 +11,11 @@ from mlops_infra.pod.common.run_error import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import RequestError, unavailable
+from mlops_infra.pod.contract.endpoints import gateway_settings
 from mlops_infra.pod.contract.order import Rollout
 from mlops_infra.pod.serving.content import Content
 from mlops_infra.pod.serving.exchange import Answer, Request
+from mlops_infra.pod.serving.first_request import EMBEDDINGS, RERANK, TRANSCRIPTIONS
 from mlops_infra.pod.serving.rejections import ALLOW_DIFFERENT, ALLOW_SLOWER, CORRECT_IT, CondemnedError, rejections_of
 from mlops_infra.pod.serving.replay_access import Access, access_to
 from mlops_infra.pod.serving.replay_requests import distinct, shortened, stored_checks, stored_example
@@ -22,6 +24,7 @@ from mlops_infra.pod.serving.sample import Sample
 from mlops_infra.pod.serving.switching import STORED
 
 _MOST_FOR_ENGINES = 20
+_COMPARED_OF_ENGINES = (EMBEDDINGS, RERANK, "/v2/rerank", TRANSCRIPTIONS)
 _IF_INTENDED = f"Correct it. If this change is intended, add {ALLOW_DIFFERENT}."
 
 
@@ -37,13 +40,12 @@ class Replay:
         self._waiting = waiting
         self._say = say
         self._host = rollout.serving["ingresses"]["spec"]["rules"][0]["host"]
-        self._is_model = Content.of(rollout.serving["deployments"]["spec"]["template"]).is_model
+        self._is_model = _has_model_server(rollout.serving["deployments"]["spec"]["template"])
         # A user's own server may have side effects.
         self._has_sample = self._is_model or rollout.has_engine
         self._sample = Sample()
         self._baseline = Baseline()
         self._is_first_version = False
-        self._compares = False
         self._accepts_failures = False
         self.has_passed = False
         """Whether the new version has answered any replayed request."""
@@ -59,7 +61,6 @@ class Replay:
     def ask_served(self, running: Json, pods: list[Json]) -> None:
         """Collects the requests, and the answers of these replicas of the Deployment."""
         template = running["spec"]["template"]
-        self._compares = self._is_model and Content.of(template).is_model
         rejected = [rejection.content.version for rejection in rejections_of(running)]
         self._accepts_failures = self._rollout.allows_different and self._rollout.repeats in rejected
         checks = self._checks()
@@ -67,8 +68,8 @@ class Replay:
             return
         with access_to(pods, self._job, self._host) as replicas:
             self._take_samples(replicas)
-            requests = [*checks, *self._examples(template, replicas), *self._sampled()]
-            self._baseline = ask_served(distinct(requests), _asking(replicas), compares=self._compares)
+            requests = distinct([*checks, *self._examples(template, replicas), *self._sampled()])
+            self._baseline = ask_served(requests, _asking(replicas), comparable=self._comparable(requests, template))
         if self._has_sample and not any(replica.knows_replay for replica in replicas):
             self._say("warning: no replica of the served version could give a sample of its callers' requests")
         self._describe_baseline()
@@ -90,7 +91,7 @@ class Replay:
                 problem = f"The requests could not be replayed to the new version: {error.message}."
                 raise RunError(problem, "Run `mlops serve` again.") from None
         self._judge_statuses(verdict)
-        if self._compares and self._baseline.answers:
+        if self._baseline.compared:
             self._judge_differences(verdict)
         if left := len(self._baseline.required) - len(verdict.answers):
             self._say(f"warning: the new version is too slow for the remaining {left} request(s) of the replay")
@@ -125,8 +126,16 @@ class Replay:
         return list(map(shortened, checks)) if self._rollout.has_engine else checks
 
     def _take_samples(self, replicas: Sequence[Access]) -> None:
-        if self._has_sample:
-            self._sample.add(request for replica in replicas for request in replica.requests if not request.origin)
+        if not self._has_sample:
+            return
+        self._sample.add(request for replica in replicas for request in replica.requests if not request.origin)
+        for replica in replicas:
+            try:
+                # One by one, so that the samples of many replicas are never in memory together.
+                for request in replica.large_requests():
+                    self._sample.add([request])
+            except RequestError as error:
+                self._say(f"warning: {replica.name} has not given all its large requests: {error.message}")
 
     def _sampled(self) -> list[Request]:
         requests = self._sample.rarest_first()
@@ -135,13 +144,19 @@ class Replay:
         return requests
 
     def _examples(self, served: Json, replicas: Sequence[Access]) -> list[Request]:
-        if not (self._has_sample and Content.of(served).is_model):
+        if not (self._has_sample and _has_model_server(served)):
             return []
         for replica in replicas:
             if examples := [request for request in replica.requests if request.origin]:
                 return examples
         path = served["metadata"]["annotations"][STORED]
         return self._waiting.when_possible(lambda: stored_example(self._tracking, path))
+
+    def _comparable(self, requests: list[Request], served: Json) -> set[Request]:
+        """Returns the requests whose answers are compared. Any change of a language model alters what it writes."""
+        if self._is_model and _has_model_server(served):
+            return set(requests)
+        return {request for request in requests if self._has_sample and request.path in _COMPARED_OF_ENGINES}
 
     def _describe_baseline(self) -> None:
         baseline = self._baseline
@@ -188,6 +203,11 @@ class Replay:
         if not self._rollout.allows_different:
             raise CondemnedError(why, _IF_INTENDED, ALLOW_DIFFERENT)
         self._say(f"{why}, which {ALLOW_DIFFERENT} accepts")
+
+
+def _has_model_server(template: Json) -> bool:
+    # The helpers of early releases are not told so, and those served only registered models with it.
+    return bool(gateway_settings(template).get("is_model_server")) or Content.of(template).is_model
 
 
 def _asking(replicas: Sequence[Access]) -> Ask:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import secrets
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import wait
 from contextlib import contextmanager, suppress
 from typing import TypeVar
@@ -20,7 +20,8 @@ from mlops_infra.pod.contract.jobs import conditions
 from mlops_infra.pod.contract.names import ENDPOINT_KEY, GATEWAY_PORT, METRICS_PORT
 from mlops_infra.pod.serving.exchange import Answer, Request, send
 from mlops_infra.pod.serving.helper_server import digest_of_permit
-from mlops_infra.pod.serving.replay_pages import ADD, READ, SEND
+from mlops_infra.pod.serving.replay_pages import ADD, READ, READ_LARGE, SEND
+from mlops_infra.pod.serving.sample import is_large
 
 _Result = TypeVar("_Result")
 _LONGEST_WAIT_FOR_PERMIT = 100
@@ -36,7 +37,8 @@ class Access:
         self.is_ready = "Ready" in conditions(pod)
         self.knows_replay = knows_replay(pod)
         self.requests: list[Request] = []
-        """Its model's example and its sample, as they were when it was opened."""
+        """Its model's example and the small requests of its sample, as they were when it was opened."""
+        self._large: list[int] = []
         self._pod = pod
         self._job = job
         self._host = host
@@ -56,14 +58,23 @@ class Access:
         patience = _LONGEST_WAIT_FOR_PERMIT if self.is_ready else _LONGEST_WAIT_IF_UNREADY
         for seconds in self._job.every(0.25):
             with suppress(RequestError):
-                self.requests = list(map(Request.from_json, self._post(READ, {})["requests"]))
+                sample = self._post(READ, {})
+                self.requests = list(map(Request.from_json, sample["requests"]))
+                # The helper of release 0.6 keeps no large ones.
+                self._large = sample.get("large", [])
                 return True
             if seconds > patience:
                 break
         return False
 
-    def add_to_sample(self, requests: Iterable[Request]) -> None:
-        self._post(ADD, {"requests": [one.to_json() for one in requests]})
+    def large_requests(self) -> Iterator[Request]:
+        for name in self._large:
+            yield from map(Request.from_json, self._post(READ_LARGE, {"large": name})["requests"])
+
+    def add_to_sample(self, requests: Sequence[Request]) -> None:
+        self._post(ADD, {"requests": [one.to_json() for one in requests if not is_large(one)]})
+        for large in filter(is_large, requests):
+            self._post(ADD, {"requests": [large.to_json()]})
 
     def send(self, replayed: Request, seconds: float) -> Answer:
         if not self.knows_replay:

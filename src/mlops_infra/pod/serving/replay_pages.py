@@ -12,11 +12,14 @@ from mlops_infra.pod.contract.names import REPLAY_HEADER
 from mlops_infra.pod.contract.order import Gateway
 from mlops_infra.pod.serving.exchange import INVOCATIONS, Request, send
 from mlops_infra.pod.serving.helper_server import GuardedPage
-from mlops_infra.pod.serving.sample import Sample, requests_in
+from mlops_infra.pod.serving.sample import Sample, is_large, requests_in
 
 READ, ADD, SEND = "/sample/read", "/sample/add", "/replay"
+READ_LARGE = "/sample/read-large"
+"""It gives one of the large requests that READ has only named, so that no answer needs much memory."""
 EXAMPLE_FILE = "serving_input_example.json"
 LARGEST_EXAMPLE = 8 * 2**20
+_SECONDS_FOR_READER = 10
 _REST = 200
 """For each second of CPU time that the sample has taken, it rests for so many."""
 
@@ -32,12 +35,15 @@ class ReplayPages:
         self._gateway = gateway
         self._new_requests = new_requests
         self._sample = Sample()
-        answers = {READ: self._read, ADD: self._add, SEND: self._send}
+        self._is_read_until = 0.0
+        """Until then a release may fetch the next large request, so none is displaced."""
+        answers = {READ: self._read, READ_LARGE: self._read_large, ADD: self._add, SEND: self._send}
         self.by_path = {path: GuardedPage(gateway.permit, answer) for path, answer in answers.items()}
 
     def collect(self) -> None:
         began = time.thread_time()
-        self._take_new_requests()
+        if time.monotonic() > self._is_read_until:
+            self._take_new_requests()
         time.sleep(_REST * (time.thread_time() - began))
 
     def _take_new_requests(self) -> None:
@@ -47,12 +53,24 @@ class ReplayPages:
                 self._sample.add(requests)
 
     def _read(self, _: Json) -> Json:
+        self._is_read_until = time.monotonic() + _SECONDS_FOR_READER
         self._take_new_requests()
         examples = []
         path = Path(self._gateway.example)
         if path.is_file() and path.stat().st_size <= LARGEST_EXAMPLE:
             examples.append(example_request(path.read_bytes()))
-        return {"requests": [request.to_json() for request in (*examples, *self._sample.oldest_first())]}
+        sampled = self._sample.oldest_first()
+        small = [request for request in sampled if not is_large(request)]
+        return {
+            "requests": [request.to_json() for request in (*examples, *small)],
+            "large": [hash(request) for request in sampled if is_large(request)],
+        }
+
+    def _read_large(self, asked: Json) -> Json:
+        """Returns no request if later ones have displaced it."""
+        self._is_read_until = time.monotonic() + _SECONDS_FOR_READER
+        named = [request for request in self._sample.oldest_first() if hash(request) == asked["large"]]
+        return {"requests": [request.to_json() for request in named]}
 
     def _add(self, asked: Json) -> Json:
         self._sample.add(map(Request.from_json, asked["requests"]))

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
 import tarfile
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -20,6 +22,7 @@ from mlops_infra.pod.serving.first_request import CHAT, COMPLETIONS
 from mlops_infra.pod.serving.replay_pages import EXAMPLE_FILE, LARGEST_EXAMPLE, example_request
 from mlops_infra.pod.serving.sample import json_in
 
+_BOUNDARY = re.compile(r'(?i)boundary="?([^";]+)')
 _MOST_TOKENS = 16
 _LIMIT_BY_PATH = {
     CHAT: "max_tokens",
@@ -69,9 +72,16 @@ def shortened(request: Request) -> Request:
 
 def distinct(requests: Iterable[Request]) -> list[Request]:
     """Leaves out those that differ from an earlier one only in their layout: they are no further evidence."""
-    first_by_content: dict[tuple[str, str, str | bytes], Request] = {}
+    first_by_content: dict[Hashable, Request] = {}
     for request in requests:
-        content = json_in(request.body)
-        body = request.body if content is None else json.dumps(content)
-        first_by_content.setdefault((request.method, request.path, body), request)
+        digest = hashlib.sha256(_content_of(request)).digest()
+        first_by_content.setdefault((request.method, request.path, request.headers, digest), request)
     return list(first_by_content.values())
+
+
+def _content_of(request: Request) -> bytes:
+    """Returns a body without the spaces of its JSON, or without the random boundary of its form."""
+    if boundary := _BOUNDARY.search(request.content_type):
+        return request.body.replace(f"--{boundary[1]}".encode("latin-1"), b"")
+    content = json_in(request.body)
+    return request.body if content is None else json.dumps(content).encode()

@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import dataclass, field
 
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.endpoints import LONGEST_WAIT
-from mlops_infra.pod.serving.differences import Differences, Row, compare, paired, rows_in, unsteady_fields
+from mlops_infra.pod.serving.answer_rows import Pair, paired_rows
+from mlops_infra.pod.serving.differences import Differences, Repetitions, compare
 from mlops_infra.pod.serving.exchange import Answer, Request
 from mlops_infra.pod.serving.sample import json_in
 
@@ -27,6 +28,8 @@ _SAY_NOTHING = (0, 429, 503)
 """The statuses of a program that is silent or overloaded, which may pass."""
 _FEWEST_REPETITIONS = 20
 """A few answers of a random model may well repeat themselves once."""
+_ROUNDS_IN_DOUBT = 5
+"""With each round a random model changes more of its rows, and rounding only the same few."""
 
 _ERROR_EVENT = re.compile(
     rb'(?m)^(event: ?error\s*$|data: ?\{ ?("error": ?(\{ ?"|"[^"])|"type": ?"error"))'
@@ -59,6 +62,8 @@ class Baseline:
 
     requests: Sequence[Request] = ()
     answers: dict[Request, Answer] = field(default_factory=dict)
+    compared: list[Request] = field(default_factory=list)
+    """The answered requests whose predictions are compared."""
     unsteady: set[str] = field(default_factory=set)
     """The fields of its predictions that change by themselves."""
 
@@ -77,16 +82,25 @@ class Baseline:
         return [request for request, answer in self.answers.items() if not is_success(answer)]
 
 
-def ask_served(requests: Sequence[Request], ask: Ask, *, compares: bool) -> Baseline:
+def ask_served(requests: Sequence[Request], ask: Ask, *, comparable: Collection[Request]) -> Baseline:
     baseline = Baseline(requests, _answers_in_time(requests, ask))
-    answered = [request for request, answer in baseline.answers.items() if is_success(answer)]
-    if compares and answered:
-        end = time.monotonic() + _SECONDS_FOR_SERVED
-        for _ in range(max(_FEWEST_REPETITIONS // len(answered), 1)):
-            baseline.unsteady |= unsteady_fields(_pairs(baseline, _answers_in_time(answered, ask)))
-            if time.monotonic() > end:
-                break
+    baseline.compared = [
+        request for request, answer in baseline.answers.items() if is_success(answer) and request in comparable
+    ]
+    if baseline.compared:
+        baseline.unsteady = _unsteady_fields(baseline, ask)
     return baseline
+
+
+def _unsteady_fields(baseline: Baseline, ask: Ask) -> set[str]:
+    repetitions = Repetitions()
+    end = time.monotonic() + _SECONDS_FOR_SERVED
+    fewest_rounds = max(_FEWEST_REPETITIONS // len(baseline.compared), 1)
+    for rounds in range(1, max(fewest_rounds, _ROUNDS_IN_DOUBT) + 1):
+        repetitions.add(_pairs(baseline, _answers_in_time(baseline.compared, ask)))
+        if time.monotonic() > end or (rounds >= fewest_rounds and not repetitions.has_moved):
+            break
+    return repetitions.unsteady_fields()
 
 
 def _answers_in_time(requests: Sequence[Request], ask: Ask) -> dict[Request, Answer]:
@@ -104,11 +118,13 @@ def _answers_in_time(requests: Sequence[Request], ask: Ask) -> dict[Request, Ans
     return answers
 
 
-def _pairs(baseline: Baseline, answers: dict[Request, Answer]) -> list[tuple[Row, Row]]:
-    pairs = []
-    for request, answer in answers.items():
-        if request in baseline.answers and is_success(answer):
-            pairs += paired(rows_in(baseline.answers[request].body), rows_in(answer.body))
+def _pairs(baseline: Baseline, answers: dict[Request, Answer]) -> dict[Hashable, Pair]:
+    """Returns the pairs of rows, by their request and their place in its answer."""
+    pairs: dict[Hashable, Pair] = {}
+    for request in baseline.compared:
+        if request in answers and is_success(answers[request]):
+            for place, pair in enumerate(paired_rows(baseline.answers[request].body, answers[request].body)):
+                pairs[request, place] = pair
     return pairs
 
 
@@ -137,7 +153,7 @@ class Verdict:
         return self._describe("refuses", is_refusal)
 
     def differences(self) -> Differences:
-        return compare(_pairs(self.baseline, self.answers), self.baseline.unsteady)
+        return compare(_pairs(self.baseline, self.answers).values(), self.baseline.unsteady)
 
     def _describe(self, verb: str, is_bad: Callable[[Answer], bool]) -> str:
         bad = [request for request, answer in self.answers.items() if is_bad(answer)]

@@ -12,18 +12,26 @@ from contextlib import suppress
 from itertools import islice
 from threading import Lock
 
-from mlops_infra.pod.serving.exchange import INVOCATIONS, Request
+from mlops_infra.pod.serving.exchange import JSON, Request
 
-LARGEST_BODY = 2**18
+LARGEST_BODY = 16 * 2**20
 """The gateway passes no larger request on to the sample."""
+LARGEST_SMALL_BODY = 2**18
+BYTES_OF_LARGE_BODIES = 32 * 2**20
+"""Larger ones, such as photos, have this room of their own in the gateway and in the sample, and are not parsed."""
+HEADERS = ("content-type", "content-encoding", "inference-header-content-length", "accept")
+"""Those of a caller's headers that say how to read the body, and how to answer."""
 COMMAND = "sample"
-"""HAProxy answers it with the requests since the last one: for each a line with its size and path, and its body."""
+"""HAProxy answers it with the requests since the last one. Each has a line with its size and path, a line with the
+value of each of HEADERS, and its body."""
 _REQUESTS_OF_A_KIND = 100
 _BYTES_OF_A_KIND = 2 * 2**20
 _MOST_VALUES = 500
 """So many values of a request are looked at."""
 _LONGEST_CATEGORY = 40
-_HEAD = re.compile(rb"(\d+) (.*)\n")
+_HEAD = re.compile(rb"(\d+) (.*)\n" + rb"(.*)\n" * len(HEADERS))
+_START_OF_JSON = re.compile(rb'\s*\{\s*["}]')
+_EVENT_STREAM = "text/event-stream"
 _VERSION_IN_PATH = re.compile(r"/versions/[^/]+(?=/infer$)")
 
 
@@ -37,9 +45,11 @@ class Sample:
         with self._lock:
             for request in requests:
                 self._traits[request] = self._traits.pop(request, frozenset()) or _traits_of(request)
-            latest = _first_that_fit(reversed(self._traits))
-            earlier = [request for request in self._by_rarity() if request not in latest]
-            kept = latest | _first_that_fit(earlier)
+            small = [request for request in reversed(self._traits) if not is_large(request)]
+            latest = _first_that_fit(small, _BYTES_OF_A_KIND)
+            earlier = [request for request in self._by_rarity() if request not in latest and not is_large(request)]
+            kept = latest | _first_that_fit(earlier, _BYTES_OF_A_KIND)
+            kept |= _first_that_fit(filter(is_large, reversed(self._traits)), BYTES_OF_LARGE_BODIES)
             self._traits = {request: traits for request, traits in self._traits.items() if request in kept}
 
     def oldest_first(self) -> list[Request]:
@@ -58,26 +68,30 @@ class Sample:
         return sorted(latest_first, key=lambda request: -sum(1 / counts[trait] for trait in self._traits[request]))
 
 
+def is_large(request: Request) -> bool:
+    return len(request.body) > LARGEST_SMALL_BODY
+
+
 def requests_in(page: bytes) -> Iterator[Request]:
     """Reads HAProxy's answer to COMMAND."""
     start = 0
     while head := _HEAD.match(page, start):
         start = head.end() + int(head[1])
+        path, *values = (field.decode("latin-1") for field in head.groups()[1:])
         # A path that names the served version would be refused by every other one.
-        path = _VERSION_IN_PATH.sub("", head[2].decode("latin-1").rstrip("/"))
-        if request := _request_to(path, page[head.end() : start]):
-            yield request
+        path = _VERSION_IN_PATH.sub("", path.rstrip("/"))
+        yield _request_to(path, page[head.end() : start], dict(zip(HEADERS, values, strict=True)))
 
 
-def _request_to(path: str, body: bytes) -> Request | None:
-    """No header of a caller is kept, so the body has to show its format."""
-    if body.startswith(b"PAR1") and path == INVOCATIONS:
-        return Request(path, body, "application/vnd.apache.parquet")
-    if json_in(body) is not None:
-        return Request(path, body)
-    if path == INVOCATIONS:
-        return Request(path, body, "text/csv")
-    return None
+def _request_to(path: str, body: bytes, headers: dict[str, str]) -> Request:
+    content_type = headers.pop("content-type")
+    if _EVENT_STREAM not in headers["accept"]:
+        del headers["accept"]
+    needed = tuple((name, value) for name, value in headers.items() if value)
+    # One engine takes JSON with curl's default type, and its successor may not.
+    if content_type in ("", "application/x-www-form-urlencoded") and not needed and _START_OF_JSON.match(body):
+        content_type = JSON
+    return Request(path, body, content_type, headers=needed)
 
 
 def json_in(body: bytes) -> object:
@@ -87,9 +101,8 @@ def json_in(body: bytes) -> object:
     return None
 
 
-def _first_that_fit(requests: Iterable[Request]) -> set[Request]:
+def _first_that_fit(requests: Iterable[Request], room: int) -> set[Request]:
     fitting = set[Request]()
-    room = _BYTES_OF_A_KIND
     for request in requests:
         if len(request.body) <= room and len(fitting) < _REQUESTS_OF_A_KIND:
             fitting.add(request)
@@ -99,10 +112,14 @@ def _first_that_fit(requests: Iterable[Request]) -> set[Request]:
 
 def _traits_of(request: Request) -> frozenset[int]:
     """Returns the hashes of what may make a model fail on it, such as a category, a gap or a zero in some column."""
-    traits: list[Hashable] = [request.path, request.content_type]
+    traits: list[Hashable] = [request.path, request.media_type, *(name for name, _ in request.headers)]
+    content = None
     with suppress(csv.Error, RecursionError):
-        content = _rows_of_csv(request.body) if request.content_type == "text/csv" else json_in(request.body)
+        if not is_large(request):
+            content = _rows_of_csv(request.body) if request.media_type == "text/csv" else json_in(request.body)
         traits += islice(_traits_in(content, (), is_row=False), _MOST_VALUES)
+    if content is None:
+        traits.append(len(request.body).bit_length())
     return frozenset(map(hash, traits))
 
 
