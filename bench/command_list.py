@@ -159,7 +159,7 @@ METHODS = {
 """The aim of each method of the Python API. bench/command_client.py calls them."""
 METHODS_NOT_TIMED = {
     "remove_unsaved": "it needs a full store",
-    "pull_unsaved": "it needs a run that has left files on its node",
+    **dict.fromkeys(("pull_unsaved", "unsaved_files"), "it needs a run that has left files on its node"),
     "start": "`run` calls it",
     **dict.fromkeys(("set_webhook", "test_webhook", "remove_webhook"), "it needs a receiver"),
 }

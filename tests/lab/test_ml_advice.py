@@ -3,12 +3,13 @@
 import zipfile
 
 import pytest
+from run_programs import pulled
 
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(900),
-    pytest.mark.covers("pod/install", "pod/common/providers.py"),
+    pytest.mark.covers("pod/agent_steps/start_script.py", "pod/install", "pod/common/providers.py"),
     pytest.mark.independent,
 ]
 
@@ -81,3 +82,22 @@ def test_each_training_of_a_command_has_its_metrics(ada):
     (report,) = ada.json("ps", run["id"])["runs"]
     assert report["metrics"] == {"loss": 1, "loss (training 2)": 2, "loss (training 3)": 3}
     assert report["parameters"] == {"seed": "1", "seed (training 2)": "2", "seed (training 3)": "3"}
+
+
+def test_each_training_has_its_metrics_in_another_image_too(lab, ada):
+    # The node has this image already, and its Python has MLflow's client.
+    image = lab.kubectl("-n mlops-ml get deployment/mlflow -o 'jsonpath={.spec.template.spec.containers[0].image}'")
+    ada.write("train.py", SEEDS)
+    run = ada.json("run", f"--image={image.strip()}", "--", "python train.py 1 && python train.py 2")
+    (report,) = ada.json("ps", run["id"])["runs"]
+    assert report["metrics"] == {"loss": 1, "loss (training 2)": 2}
+
+
+def test_a_pipeline_of_dvc_runs_without_its_git_repository(ada):
+    ada.write("requirements.txt", "dvc==3.67.1\n")
+    ada.write(".dvc/config", "[core]\n    analytics = false\n    check_update = false\n")
+    ada.write("dvc.yaml", "stages: {train: {cmd: echo weights >model, outs: [model]}}\n")
+    ada.mirror()
+    run = ada.json("run", "dvc", "repro")["id"]
+    files = pulled(ada, run)
+    assert {"model", "dvc.lock"} <= set(files) and ".dvc/config" not in files

@@ -1,14 +1,16 @@
 """Scratch data is saved, and what a rule of ours leaves unsaved can be fetched from its node by an operator."""
 
+import json
 from dataclasses import replace
 
 import pytest
 from ml_platforms import NODE
 from platform_lab import wait_for
-from run_programs import pulled
+from run_programs import pulled, started
 from workbench_site import Member
 
 from mlops_infra.phases.addon.team_volumes import RUN_FOLDERS
+from mlops_infra.pod.contract.names import NOTES_MAP
 
 pytestmark = [
     pytest.mark.lab,
@@ -18,9 +20,12 @@ pytestmark = [
         "client/project/ignore_files.py",
         "client/runs/leftover_sender.py",
         "client/runs/pull_unsaved.py",
+        "client/runs/remove.py",
         "client/runs/resume_conflicts.py",
+        "client/runs/sender_pod.py",
         "pod/contract/credentials.py",
         "pod/node_cache/leftover_pruning.py",
+        "pod/node_cache/leftovers.py",
         "pod/saving",
     ),
     pytest.mark.independent,
@@ -78,3 +83,53 @@ def test_only_an_operator_fetches_what_stays_on_the_node(lab, ada):
     assert (folder / "project-files/.cache/best.pt").read_bytes() == bytes(30_000_000)
     assert (folder / "tmp-files/model/state").read_text() == "weights\n"
     wait_for(lambda: "unsaved-" not in lab.kubectl("-n apps get pods -o name"), 60, 2)
+
+
+def test_a_result_with_a_secret_stays_on_the_node_until_the_run_is_removed(lab, ada):
+    ada.write(
+        "train.sh",
+        """
+        echo weights >outputs/model
+        echo $TOKEN >outputs/args
+        echo $MLFLOW_TRACKING_PASSWORD >outputs/login
+        """,
+    )
+    said = ada("--json", "run", "--secret=TOKEN", "sh", "train.sh")
+    run = json.loads(said.stdout)["id"]
+    assert said.stderr.count("it has the value of TOKEN") == 1 and said.stderr.count(f"pull {run} --unsaved") == 1
+    assert pulled(ada, run) == ["model"]
+    listed = [file["path"] for file in ada.json("pull", run, "--unsaved", "--list")["files"]]
+    assert listed == ["project-files/outputs/args", "project-files/outputs/login"]
+    (file,) = ada.json("pull", run, "--unsaved", "outputs/args")["files"]
+    assert (ada.folder / file).read_text() == "s3cr3t-of-the-shell\n"
+    assert "fetching" not in ada("pull", run, "--unsaved", "outputs/args").stderr
+    assert ada.json("rm", run, "--yes")["nodes"]
+    wait_for(lambda: run not in lab.on(NODE, f"ls {RUN_FOLDERS}/apps"), 90, 2)
+    wait_for(lambda: run not in lab.kubectl(f"-n apps get configmap {NOTES_MAP} -o json"), 60, 2)
+
+
+def test_checkpoints_that_replace_each_other_are_saved_while_the_program_runs(ada):
+    ada.write(
+        "train.sh",
+        """
+        echo ready
+        for step in $(seq 100); do
+            mkdir outputs/checkpoint-$step
+            echo $step >outputs/checkpoint-$step/model
+            echo $step >outputs/checkpoint-$step/optimizer
+            rm -rf outputs/checkpoint-$((step - 1))
+            sleep 3
+        done
+        """,
+    )
+    run = started(ada, "sh", "train.sh")
+
+    def has_whole_checkpoint():
+        folders = [file["path"].partition("/")[0] for file in ada.json("pull", run, "--list")["files"]]
+        return any(folders.count(folder) == 2 for folder in folders)
+
+    try:
+        wait_for(has_whole_checkpoint, 90, 3)
+        assert ada.listed(run)["state"] == "running"
+    finally:
+        ada("stop", run)

@@ -24,7 +24,7 @@ from mlops_infra.client.runs.inputs import refuse_inputs_of_runs, refuse_moving_
 from mlops_infra.client.runs.inside import next_child_id
 from mlops_infra.client.runs.prepare import check_request, submission_of_run, submission_of_tree
 from mlops_infra.client.runs.pull import Pulled, pull
-from mlops_infra.client.runs.remove import Removal, Removed, check_not_removed, give_up, waiting_files
+from mlops_infra.client.runs.remove import Removal, Removed, UnsavedFiles, check_not_removed
 from mlops_infra.client.runs.reports import Report, as_they_are, reports_of, runs_of_sweep
 from mlops_infra.client.runs.resume_conflicts import settle_conflicts
 from mlops_infra.client.runs.runs import Run
@@ -301,6 +301,7 @@ class Client:
         run: Run | str,
         to: str | os.PathLike[str] | None = None,
         *,
+        paths: Sequence[str] = (),
         overwrite: bool = False,
         allow_incomplete: bool = False,
     ) -> Pulled:
@@ -310,16 +311,28 @@ class Client:
         """
         from mlops_infra.client.runs.pull_unsaved import pull_unsaved
 
-        session = self.session
-        found = self._find(run)
-        if found.has_ended:
-            runs.wait_until_saved(session, [found], self._say)
-        check_not_removed(session, found.id, found.artifacts, self._say)
+        check_words("paths", paths)
+        found = self._find_when_saved(run)
         folder = self._folder / (to or f"outputs/{found.id}-unsaved")
-        pulled = pull_unsaved(session, found, folder, overwrite=overwrite, say=self._say)
+        pulled = pull_unsaved(self.session, found, folder, paths=paths, overwrite=overwrite, say=self._say)
         if pulled.problem and not allow_incomplete:
             raise pulled.problem
         return pulled
+
+    @explaining()
+    def unsaved_files(self, run: Run | str, *, paths: Sequence[str] = ()) -> Listing:
+        """Returns the files that `pull_unsaved` would fetch now. Only an operator may list them."""
+        from mlops_infra.client.runs.pull_unsaved import list_unsaved
+
+        check_words("paths", paths)
+        return list_unsaved(self.session, self._find_when_saved(run), paths)
+
+    def _find_when_saved(self, run: Run | str) -> Run:
+        found = self._find(run)
+        if found.has_ended:
+            runs.wait_until_saved(self.session, [found], self._say)
+        check_not_removed(self.session, found.id, found.artifacts, self._say)
+        return found
 
     @explaining()
     def remove_files(self, run: Run | str, paths: Sequence[str] = (), *, dry_run: bool = False) -> Removed:
@@ -329,8 +342,8 @@ class Client:
 
     @explaining()
     def remove_unsaved(self, run: Run | str) -> list[str]:
-        """Gives up those files of an ended run that wait for room, and returns the nodes that will delete them."""
-        return give_up(self.session, waiting_files(self.session, self._find(run)))
+        """Gives up an ended run's files that wait for room, or else its other unsaved ones. Returns their nodes."""
+        return UnsavedFiles(self.session, self._find(run)).give_up()
 
     @explaining()
     def stop(self, run: Run | str) -> Run:

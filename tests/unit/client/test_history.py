@@ -228,7 +228,8 @@ def test_a_checkpoint_that_is_overwritten_just_after_the_look_at_it_is_not_mixed
         pod.write({"out/weights": "2" * MIB, "out/step": "2", "out/.mlops-complete": ""})
         return take_draft(results, seen)
 
-    monkeypatch.setattr("mlops_infra.pod.saving.save_loop.take_draft", overwrite_first)
-    pod.wait(4)
+    with monkeypatch.context() as patch:
+        patch.setattr("mlops_infra.pod.saving.save_loop.take_draft", overwrite_first)
+        pod.wait(4)
     files = new_pod().files()
     assert (files["status"], files["out/weights"][0], files["out/step"]) == ("y", "1", "1")

@@ -5,16 +5,20 @@ import json
 import os
 import subprocess
 import sys
+import tarfile
 from contextlib import asynccontextmanager
+from io import BytesIO
 from types import SimpleNamespace
 
 import pytest
 from stand_in_platform import StandInSession
-from stand_in_store import ARTIFACTS, AWAY, contents, keep
+from stand_in_store import ARTIFACTS, AWAY, StandInApi, contents, keep
 
 from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.project.env_files import EnvFiles
+from mlops_infra.client.runs.save_status import Kept
 from mlops_infra.common.threads import in_background
+from mlops_infra.pod.common.notes import ask_to_delete_leftovers
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.node_cache.leftover_pruning import prune_leftovers
 from mlops_infra.pod.node_keeper import CacheWatch
@@ -166,15 +170,19 @@ def ended(platform, client, tmp_path, monkeypatch):
     script = "mkdir .cache ../../tmp; echo 1 >.cache/a; ln .cache/a .cache/b; ln -s a .cache/c; echo 2 >../../tmp/d"
     run = client.run(["sh", "-c", script], Options(image="debian"))
     assert platform.run_pod(run) == 0
-    transfer = SimpleNamespace(run=run, last_byte=None)
+    transfer = SimpleNamespace(run=run, last_byte=None, sent=[])
 
     @asynccontextmanager
     async def execute(_session, pod, _container, command):
         assert platform.kubernetes[f"pods/{pod}"]["spec"]["containers"][0]["volumeMounts"][0]["readOnly"]
         words = [sys.executable, *command[1:-1], f"{tmp_path}/node{command[-1]}"]
         output = subprocess.run(words, capture_output=True, check=True).stdout
-        messages = [b"\1" + output[: transfer.last_byte]]
-        if transfer.last_byte is None:
+        is_listing = output.startswith(b"[")
+        last_byte = None if is_listing else transfer.last_byte
+        if not is_listing:
+            transfer.sent += tarfile.open(fileobj=BytesIO(output)).getnames()  # noqa: SIM115
+        messages = [b"\1" + output[:last_byte]]
+        if last_byte is None:
             messages.append(b"\3" + json.dumps({"status": "Success"}).encode())
 
         async def receive_bytes():
@@ -204,6 +212,35 @@ def test_the_end_names_them_and_an_operator_fetches_them(client, ended, write):
     (folder / "tmp-files/d").write_text("mine")
     with pytest.raises(InfraError, match="different content: tmp-files/d"):
         client.pull_unsaved(ended.run)
+
+
+def test_they_are_listed_and_chosen_by_paths_and_none_is_fetched_twice(client, ended):
+    listed = {file.path: file.size for file in client.unsaved_files(ended.run, paths=["project-files"]).files}
+    assert listed == {"project-files/.cache/a": 2, "project-files/.cache/b": 2, "project-files/.cache/c": 0}
+    assert [path.name for path in client.pull_unsaved(ended.run, paths=["/tmp/d", ".cache/a"]).files] == ["a", "d"]
+    assert len(client.pull_unsaved(ended.run).files) == 4
+    assert ended.sent == ["tmp/d", "work/code/.cache/a", "work/code/.cache/b", "work/code/.cache/c"]
+    with pytest.raises(InfraError, match="no unsaved file or folder typo"):
+        client.pull_unsaved(ended.run, paths=["tmp-files", "typo"])
+
+
+def test_the_end_of_a_run_does_not_repeat_what_its_log_has_just_said(platform, client, ended):
+    log = platform.agent.log.tail.decode()
+    kept = Kept.of(client.session, ended.run)
+    assert log.count(".cache\n") == 1 and kept.left_out(lambda phrase: phrase in log) == ""
+    assert "not kept: .cache" in kept.left_out(lambda phrase: phrase in log.replace("in a cache", ""))
+
+
+def test_a_node_deletes_them_when_it_is_asked_and_then_removes_the_request(leave, store):
+    pod = leave()
+    api = StandInApi()
+    ask_to_delete_leftovers(api, ["n2/pod-1", "n2/pod-7"])
+    keep(pod.node, store, api)
+    assert pod.spool.place.exists() and len(api) == 2
+    ask_to_delete_leftovers(api, ["n1/pod-1"])
+    keep(pod.node, store, api)
+    assert not pod.spool.place.exists()
+    assert keep(pod.node, store, api) == {"discard.pod-7": "n2"}
 
 
 def test_a_viewer_cannot(platform, client, ended):

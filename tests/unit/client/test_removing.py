@@ -115,6 +115,17 @@ def test_rm_asks_and_afterwards_pull_and_resume_say_why_files_are_missing(platfo
     assert client.run(again=run.id)
 
 
+@pytest.mark.parametrize(("words", "goes"), [([], True), (["--unsaved"], True), (["a"], False)])
+@pytest.mark.parametrize("saved", ["outputs/a", "/dev/null"])
+def test_rm_has_the_node_delete_the_unsaved_files(platform, client, words, goes, saved):
+    run = client.run([f"mkdir .cache; echo 1 >.cache/b; echo 2 >{saved}"], PLAIN)
+    assert platform.run_pod(run) == 0
+    assert client.remove_files(run, dry_run=True).nodes == ["worker"]
+    assert not notes.pods_to_delete(platform.kubernetes, "worker")
+    mlops(["rm", run.id, *words, "--yes"])
+    assert notes.pods_to_delete(platform.kubernetes, "worker") == ({platform.agent.job.pod_name} if goes else set())
+
+
 def test_what_is_needed_is_refused(platform, client):
     end_runs(platform)
     first = client.run(["true"], PLAIN)

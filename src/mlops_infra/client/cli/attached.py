@@ -153,7 +153,8 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
 
 
 def _tell_what_is_kept(session: Session, screen: Screen, kept: Kept, *, has_named_loss: bool) -> None:
-    for text in (kept.summary(), kept.left_out(), kept.about_late_files(), "" if has_named_loss else kept.loss()):
+    left_out = kept.left_out(screen.has_just_shown)
+    for text in (kept.summary(), left_out, kept.about_late_files(), "" if has_named_loss else kept.loss()):
         if text:
             screen.say(text)
     with suppress(RequestError):

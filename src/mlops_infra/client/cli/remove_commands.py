@@ -42,21 +42,23 @@ def rm(
     """
     if unsaved and paths:
         raise UsageError("--unsaved takes no paths", remedy=f"mlops rm {id_} --unsaved")
-    from mlops_infra.client.runs.remove import give_up, waiting_files
+    from mlops_infra.client.runs.remove import UnsavedFiles
     from mlops_infra.client.runs.runs import find_run
 
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     if unsaved:
         run = find_run(client.session, id_)
-        notes = waiting_files(client.session, run)
-        _confirm(screen, f"This deletes those files of {run.person}'s {run.id} that cannot be saved now", yes=yes)
-        nodes = give_up(client.session, notes)
-        screen.answer({"nodes": nodes}, f"{', '.join(nodes)} will save what fits, and delete the rest.")
+        files = UnsavedFiles(client.session, run)
+        which = "cannot be saved now" if files.waiting else "are only on a node"
+        _confirm(screen, f"This deletes those files of {run.person}'s {run.id} that {which}", yes=yes)
+        nodes = files.give_up()
+        action = "save what fits, and delete the rest" if files.waiting else "delete them"
+        screen.answer({"nodes": nodes}, f"{', '.join(nodes)} will {action}.")
         return
     screen.say(f"checking which files of {id_} are still needed")
     removal = client.prepare_removal(id_, paths or [])
-    if not (paths or removal.planned.files or removal.planned.freed_bytes):
+    if not (paths or removal.planned.files or removal.planned.freed_bytes or removal.planned.nodes):
         screen.answer(
             asdict(removal.planned), f"{removal.run.id} has no files to remove{_shared_text(removal.planned)}."
         )
@@ -80,7 +82,9 @@ def _plan_text(run: Run, planned: Removed) -> str:
     text = f"This deletes {count_of(planned.files, 'file')} from all snapshots of {whose}"
     if planned.names:
         text += f" ({', '.join(planned.names)})"
-    if not (planned.freed_bytes or planned.shared_bytes):
+    if planned.nodes:
+        text += f" and the unsaved files on {', '.join(planned.nodes)}"
+    if not (planned.freed_bytes or planned.shared_bytes or planned.nodes):
         return f"{text}. That frees no space, because they are stored together with files that stay"
     return f"{text}, and frees {size_text(planned.freed_bytes)}{_shared_text(planned)}"
 

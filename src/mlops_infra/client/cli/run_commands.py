@@ -208,22 +208,25 @@ def pull(
 ) -> int:
     """Fetch the files that a run or a notebook has written.
 
-    It skips the saved files that are here already, and continues an interrupted download. --unsaved fetches all again.
+    It skips the files that are here already, and continues an interrupted download of saved files.
     """
     if lists and (to or overwrite):
         raise UsageError("--list fetches nothing", remedy="Leave out --to and --overwrite.")
-    if unsaved and (lists or paths or snapshot):
-        raise UsageError("--unsaved fetches all unsaved files", remedy="Leave out paths, --list and --snapshot.")
+    if unsaved and snapshot:
+        raise UsageError("Unsaved files are in no snapshot", remedy="Leave out --snapshot or --unsaved.")
     from mlops_infra.client.cli.file_listing import show_listing
 
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     id_ = shared.given_or_last_run(id_, client, screen)
+    if lists and unsaved:
+        show_listing(screen, id_, client.unsaved_files(id_, paths=paths or ()))
+        return 0
     if lists:
         show_listing(screen, id_, client.files(id_, paths=paths or (), snapshot=snapshot))
         return 0
     if unsaved:
-        pulled = client.pull_unsaved(id_, to, overwrite=overwrite, allow_incomplete=True)
+        pulled = client.pull_unsaved(id_, to, paths=paths or (), overwrite=overwrite, allow_incomplete=True)
     else:
         pulled = client.pull(id_, to, paths=paths or (), snapshot=snapshot, overwrite=overwrite, allow_incomplete=True)
     files = [str(path) for path in pulled.files]

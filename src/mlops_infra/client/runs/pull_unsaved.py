@@ -1,173 +1,191 @@
-"""`mlops pull --unsaved`: fetches the files that a run has left unsaved on its nodes.
-
-They may hold secrets, so they pass through neither the store nor a log. A short-lived pod on their node sends them
-through the API server's `exec`, which only operators may use.
-"""
+"""`mlops pull --unsaved`: lists and fetches the files that a run has left unsaved on its nodes."""
 
 from __future__ import annotations
 
 import filecmp
-import inspect
 import json
 import os
-import secrets
+import posixpath
 import shutil
 import tarfile
-import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from pathlib import Path, PurePosixPath
-from typing import BinaryIO
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path, PurePath, PurePosixPath
+from typing import BinaryIO, NamedTuple
 
 from mlops_infra.client.base.login import NEW_GRANT
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs import leftover_sender
 from mlops_infra.client.runs.pod_access import may_use
 from mlops_infra.client.runs.pull import Pulled
 from mlops_infra.client.runs.runs import Run
-from mlops_infra.client.runs.save_status import Kept
+from mlops_infra.client.runs.save_status import reading_files
+from mlops_infra.client.runs.saved_files import Listing, SavedFile
+from mlops_infra.client.runs.sender_pod import Sender, sender_for
 from mlops_infra.client.runs.staging import staging, staging_name
-from mlops_infra.common.json_types import Json
 from mlops_infra.common.text import some_of
-from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.contract.names import RUN_ACCOUNT, RUNS_CLAIM, RUNS_FOLDER
-from mlops_infra.pod.jobs import objects
-from mlops_infra.pod.snapshots.home import HOME, LEFTOVERS, TMP, path_in_spool
+from mlops_infra.errors import InfraError
+from mlops_infra.pod.snapshots.history import places_of_leftovers
+from mlops_infra.pod.snapshots.home import HOME, TMP, path_in_spool, with_tilde
 from mlops_infra.pod.snapshots.packs import remove
-from mlops_infra.pod.snapshots.snapshot import SHOWN_AS
+from mlops_infra.pod.snapshots.snapshot import SHOWN_AS, is_inside
 
-_LABEL = "mlops/sends-unsaved"
-_CONTAINER = "sender"
 _OTHER_FOLDER = "Choose another folder with --to."
-_LONGEST_START = 180
-_LONGEST_TRANSFER = 86400
-_OUTPUT, _ERRORS, _STATUS = 1, 2, 3
-"""The channels of `exec`, one of which each message has as its first byte."""
+_RANGES_AT_ONCE = 200
+"""The arguments of `exec` are in its URL."""
+_SAME_TIME = 0.001
 
 
-def pull_unsaved(session: Session, run: Run, folder: Path, *, overwrite: bool, say: Callable[[str], None]) -> Pulled:
-    """Fetches the leftovers into a folder. Those of several pods each get a folder with their pod's name in it."""
-    if not may_use(session, "exec"):
-        raise InfraError("Only an operator can fetch unsaved files, because they may hold secrets", remedy=NEW_GRANT)
-    kept = Kept.of(session, run)
-    late = [Kept.of(session, run, name) for name in kept.late]
-    places = sorted({place for each in (kept, *late) for place in each.leftovers})
-    if not places:
-        ending = "has left no unsaved files on a node" if run.has_ended else "has not ended"
-        raise InfraError(f"{run.id} {ending}", remedy=f"To fetch its saved files: mlops pull {run.id}")
+class _File(NamedTuple):
+    """A file or link on a node. `name` is its path in the pulled folder, and `position` its place in the listing."""
+
+    name: str
+    in_spool: str
+    size: int
+    mtime: float
+    position: int
+
+
+@dataclass
+class _Found:
+    """The files of each pod that has answered, and the folder that they get."""
+
+    files: dict[Sender, list[_File]] = field(default_factory=dict)
+    folders: dict[Sender, str] = field(default_factory=dict)
+    notices: list[str] = field(default_factory=list)
+    problems: list[InfraError] = field(default_factory=list)
+
+
+def list_unsaved(session: Session, run: Run, paths: Sequence[str]) -> Listing:
+    with ExitStack() as senders:
+        found = _find(session, run, paths, senders)
+    files = [SavedFile(file.name, file.size) for files in found.files.values() for file in files]
+    files.sort(key=lambda file: file.path)
+    return Listing("", files, [], [*found.notices, *(problem.brief for problem in found.problems)])
+
+
+def pull_unsaved(
+    session: Session, run: Run, folder: Path, *, paths: Sequence[str], overwrite: bool, say: Callable[[str], None]
+) -> Pulled:
+    """Fetches the leftovers that are not in the folder yet. Those of several pods each get a folder in it."""
     is_new = not folder.exists()
     # An interrupted pull leaves its folder behind, and a killed one also its downloads.
     is_empty = all(path.name == staging_name(f"{run.id}-unsaved") for path in folder.glob("*"))
-    notices = []
-    problems = []
-    with staging(f"{run.id}-unsaved", folder, lambda _: None) as staged:
-        remove(staged)  # A pull that was killed may have left half a file.
-        try:
-            for place in places:
-                node, _, pod = place.partition("/")
-                say(f"fetching the unsaved files from {node}")
-                target = staged / PurePosixPath(pod).name if len(places) > 1 else staged
-                try:
-                    notices += _fetch(session, node, pod, target)
-                except InfraError as error:
-                    remove(target)
-                    problems.append(error)
-            fetched = _move(staged, folder, overwrite=overwrite)
-        finally:
-            remove(staged)
-    if problems and not fetched:
+    present = []
+    with ExitStack() as senders:
+        found = _find(session, run, paths, senders)
+        with staging(f"{run.id}-unsaved", folder, lambda _: None) as staged:
+            remove(staged)  # A pull that was killed may have left half a file.
+            try:
+                for sender, files in found.files.items():
+                    missing = [file for file in files if not _is_here(file, folder)]
+                    try:
+                        if missing:
+                            say(f"fetching the unsaved files from {sender.node}")
+                            _fetch(sender, missing, staged, found.folders[sender])
+                        present += [folder / file.name for file in files]
+                    except InfraError as error:
+                        remove(staged / found.folders[sender])
+                        found.problems.append(error)
+                _move(staged, folder, overwrite=overwrite)
+            finally:
+                remove(staged)
+    if found.problems and not present:
         if is_new:
             folder.rmdir()
-        raise problems[0]
+        raise found.problems[0]
     if is_empty:
         # Otherwise the next commit, or the next run, might take a secret along.
         (folder / ".gitignore").write_text("*\n", "ascii")
-    return Pulled(fetched, notices, next(iter(problems), None))
+    return Pulled(sorted(present), found.notices, next(iter(found.problems), None))
 
 
-def _fetch(session: Session, node: str, pod: str, target: Path) -> list[str]:
-    """Unpacks the leftovers of one pod. Returns what the sender has said about unreadable ones."""
-    command = ["python3", "-I", "-c", inspect.getsource(leftover_sender), f"{RUNS_FOLDER}/{pod}/{LEFTOVERS}"]
-    with _sender_on(session, node) as sender:
-        reading, writing = os.pipe()
-        sending = session.start(_receive(session, sender, command, os.fdopen(writing, "wb")))
-        damage = None
-        with os.fdopen(reading, "rb") as stream:
-            try:
-                count = _unpack(stream, target)
-                stream.read()
-            except tarfile.TarError as error:
-                damage = error
+def _find(session: Session, run: Run, paths: Sequence[str], senders: ExitStack) -> _Found:
+    """Asks the nodes for the files at and below these paths, or for all. Raises InfraError if none answers."""
+    if not may_use(session, "exec"):
+        raise InfraError("Only an operator can fetch unsaved files, because they may hold secrets", remedy=NEW_GRANT)
+    with reading_files(run):
+        places = places_of_leftovers(session.tracking, run.artifacts)
+    if not places:
+        ending = "has left no unsaved files on a node" if run.has_ended else "has not ended"
+        raise InfraError(f"{run.id} {ending}", remedy=f"To fetch its saved files: mlops pull {run.id}")
+    found = _Found()
+    for place in places:
+        folder = PurePosixPath(place).name if len(places) > 1 else ""
         try:
-            said = sending.result()
-            if damage:
-                raise damage
-        except Exception as error:  # Each layer of the connection has its own errors.
-            raise UnreachableError(
-                f"The transfer from {node} has failed", details=str(error), remedy="Try again."
-            ) from error
-    if not count and not said:
-        raise InfraError(f"The unsaved files are no longer on {node}, which has needed their room")
-    return said.splitlines()
-
-
-@contextmanager
-def _sender_on(session: Session, node: str) -> Iterator[str]:
-    """Yields the name of a running pod that can read the folders of runs on this node."""
-    # An earlier `mlops` may have been killed before it could delete its own.
-    for left in session.items("pods", _LABEL):
-        if left["status"].get("phase") in ("Succeeded", "Failed"):
-            session.api("DELETE", f"pods/{left['metadata']['name']}")
-    name = session.api("POST", "pods", _pod(session.settings.image, node))["metadata"]["name"]
-    try:
-        began = time.monotonic()
-        while (status := (session.api("GET", f"pods/{name}") or {}).get("status", {})).get("phase") != "Running":
-            if status.get("phase") == "Failed" or time.monotonic() > began + _LONGEST_START:
-                messages = [part.get("message", "") for part in (status, *status.get("conditions", ()))]
+            sender = senders.enter_context(sender_for(session, place))
+            files, said = sender.run((), partial(_read_listing, folder=folder))
+            if not (files or said):
                 raise InfraError(
-                    f"No pod starts on {node}, which has the unsaved files",
-                    details=" ".join(filter(None, messages)),
-                    remedy="Try again later. If it lasts, ask your administrator to run `mlops-infra doctor`.",
+                    f"The unsaved files are no longer on {sender.node}: it has needed their room, or they were removed"
                 )
-            time.sleep(0.5)
-        yield name
-    finally:
-        with suppress(InfraError):
-            session.api("DELETE", f"pods/{name}", gracePeriodSeconds=0)
+        except InfraError as error:
+            found.problems.append(error)
+            continue
+        found.files[sender] = [file for file in files if not paths or any(_is_at(file, path) for path in paths)]
+        found.folders[sender] = folder
+        found.notices += said
+    if not found.files:
+        raise found.problems[0]
+    for path in paths:
+        if not (found.problems or any(_is_at(file, path) for files in found.files.values() for file in files)):
+            remedy = f"mlops pull {run.id} --unsaved --list"
+            raise InfraError(f"{run.id} has no unsaved file or folder {path}", remedy=remedy)
+    return found
 
 
-def _pod(image: str, node: str) -> Json:
-    """Returns a pod that reserves nothing, and so does not wait in the queue."""
-    container = objects.container(_CONTAINER, image, ["sleep", str(_LONGEST_TRANSFER)], {})
-    container["env"] = []
-    container["volumeMounts"] = [{"name": "runs", "mountPath": RUNS_FOLDER, "readOnly": True}]
-    container["resources"] = {"requests": {"cpu": "0", "memory": "0"}}
-    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
-    spec = objects.pod({}, [container], has_gpus=True)["spec"] | {
-        "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}},
-        "volumes": [{"name": "runs", "persistentVolumeClaim": {"claimName": RUNS_CLAIM}}],
-        "restartPolicy": "Never",
-        "terminationGracePeriodSeconds": 0,
-        "serviceAccountName": RUN_ACCOUNT,
-        "automountServiceAccountToken": False,
-    }
-    return objects.manifest("Pod", f"unsaved-{secrets.token_hex(4)}", {_LABEL: "true"}, spec=spec)
+def _read_listing(stream: BinaryIO, folder: str) -> list[_File]:
+    files = []
+    for position, (in_spool, size, mtime) in enumerate(json.load(stream)):
+        files.append(_File(posixpath.join(folder, _local_name(in_spool)), in_spool, size, mtime, position))
+    return files
 
 
-async def _receive(session: Session, pod: str, command: list[str], output: BinaryIO) -> str:
-    """Runs a command in the pod, and passes its output on. Returns its standard error, and raises if it fails."""
-    said = b""
-    with output:
-        async with session.execute(pod, _CONTAINER, command) as socket:
-            while (message := await socket.receive_bytes())[0] != _STATUS or not message[1:]:
-                if message[0] == _OUTPUT:
-                    output.write(message[1:])
-                elif message[0] == _ERRORS:
-                    said += message[1:]
-    text = said.decode(errors="replace")
-    if (status := json.loads(message[1:]))["status"] != "Success":
-        raise ConnectionError(text[-1000:] or status.get("message"))
-    return text
+def _is_at(file: _File, given: str) -> bool:
+    """Whether a file is at or below a path, as either `--list` or the run's log writes it."""
+    path = posixpath.normpath(PurePath(given).as_posix())
+    in_snapshot = path
+    for root in (HOME, TMP):
+        start = with_tilde(f"{root}/")
+        if path.startswith(start):
+            in_snapshot = f"{root}/{path.removeprefix(start)}"
+    return is_inside(file.name, path) or is_inside(file.in_spool, path_in_spool(in_snapshot))
+
+
+def _is_here(file: _File, folder: Path) -> bool:
+    """Whether an earlier pull has brought the file. It has set the time, which any change here would have moved."""
+    path = folder / file.name
+    if path.is_symlink() or not path.is_file():
+        return False
+    status = path.stat()
+    return status.st_size == file.size and abs(status.st_mtime - file.mtime) < _SAME_TIME
+
+
+def _fetch(sender: Sender, files: Sequence[_File], staged: Path, folder: str) -> None:
+    ranges = _ranges_of(file.position for file in files)
+    links: dict[Path, str] = {}
+    for start in range(0, len(ranges), _RANGES_AT_ONCE):
+        more, _ = sender.run(ranges[start : start + _RANGES_AT_ONCE], partial(_unpack, target=staged / folder))
+        links |= more
+    # Last, and the innermost first, so that nothing is written through one.
+    for path in sorted(links, reverse=True):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if not os.path.lexists(path):
+            path.symlink_to(links[path])
+    if not all(os.path.lexists(staged / file.name) for file in files):
+        raise InfraError(f"{sender.node} has deleted unsaved files meanwhile", remedy="Try again.")
+
+
+def _ranges_of(positions: Iterable[int]) -> list[str]:
+    """Returns rising numbers as `FIRST-LAST`."""
+    ranges: list[list[int]] = []
+    for position in positions:
+        if ranges and ranges[-1][1] == position - 1:
+            ranges[-1][1] = position
+        else:
+            ranges.append([position, position])
+    return [f"{first}-{last}" for first, last in ranges]
 
 
 def _local_name(in_spool: str) -> str:
@@ -180,9 +198,8 @@ def _local_name(in_spool: str) -> str:
     raise tarfile.TarError(f"it has the path {in_spool!a}")
 
 
-def _unpack(stream: BinaryIO, target: Path) -> int:
-    """Writes the files and links of an archive, and returns their number. Python 3.11.2 has no safe `extractall`."""
-    count = 0
+def _unpack(stream: BinaryIO, target: Path) -> dict[Path, str]:
+    """Writes the files of an archive, and returns its links. Python 3.11.2 has no safe `extractall`."""
     links = {}
     with tarfile.open(fileobj=stream, mode="r|") as archive:
         for member in archive:
@@ -195,18 +212,11 @@ def _unpack(stream: BinaryIO, target: Path) -> int:
                     shutil.copyfileobj(content, file)
                 path.chmod(member.mode & 0o700 | 0o600)
                 os.utime(path, (member.mtime, member.mtime))
-                count += 1
-    # Last, and the innermost first, so that nothing is written through one.
-    for path in sorted(links, reverse=True):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        if not os.path.lexists(path):
-            path.symlink_to(links[path])
-            count += 1
-    return count
+    return links
 
 
-def _move(staged: Path, folder: Path, *, overwrite: bool) -> list[Path]:
-    """Moves the fetched files and links into place, and returns them."""
+def _move(staged: Path, folder: Path, *, overwrite: bool) -> None:
+    """Moves the fetched files and links into place."""
     names = [path.relative_to(staged) for path in sorted(staged.rglob("*")) if path.is_symlink() or path.is_file()]
     for name in names:
         if not (folder / name).parent.resolve().is_relative_to(folder.resolve()) or _is_folder(folder / name):
@@ -220,7 +230,6 @@ def _move(staged: Path, folder: Path, *, overwrite: bool) -> list[Path]:
     for name in names:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (staged / name).replace(folder / name)
-    return [folder / name for name in names]
 
 
 def _is_folder(path: Path) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
@@ -12,7 +12,7 @@ from mlops_infra.client.runs.runs import Run, run_in_mlflow
 from mlops_infra.client.runs.waiting_files import is_silent, notes_by_run
 from mlops_infra.common.json_types import Json
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.common.notes import ask_to_discard
+from mlops_infra.pod.common.notes import ask_to_delete_leftovers, ask_to_discard
 from mlops_infra.pod.common.removal import (
     IS_NEEDED,
     PARTLY_REMOVED,
@@ -25,16 +25,17 @@ from mlops_infra.pod.common.removal import (
 from mlops_infra.pod.common.tracking import tags_of
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.jobs import PARENT_TAG
-from mlops_infra.pod.contract.notes import DISCARDED, Note, write_note
+from mlops_infra.pod.contract.notes import DISCARDED, write_note
 from mlops_infra.pod.contract.store_needs import Need, Query, UnreadableNeedsError, read_needs, run_in
 from mlops_infra.pod.jobs.trials import runs_tagged
+from mlops_infra.pod.snapshots.history import leftovers_to_remove
 
 
 @dataclass(frozen=True)
 class Removed:
     """The ids of the runs, the number of their files that go, and the largest of these files and folders.
 
-    `shared_bytes` stay in the store, because other runs have the same files.
+    `shared_bytes` stay in the store, because other runs have the same files. `nodes` delete the runs' unsaved files.
     """
 
     runs: list[str]
@@ -42,6 +43,7 @@ class Removed:
     names: list[str]
     freed_bytes: int
     shared_bytes: int
+    nodes: list[str]
 
 
 class Removal:
@@ -51,24 +53,25 @@ class Removal:
         self.run = run
         self._session = session
         self._paths = [_plain(path, run) for path in paths]
-        self._runs = [run]
-        if run.kind == "sweep":
-            below = runs_tagged(session.tracking, PARENT_TAG, run.id)
-            self._runs = [run_in_mlflow(found) for found in below if "mlops.kind" in tags_of(found)]
+        self._runs = _runs_with_files(session, run)
         self._answer = self._ask("")
+        # Now, because the lists that name them go with the files.
+        self._places = [] if paths else leftovers_to_remove(session.tracking, [one.artifacts for one in self._runs])
         self.planned = self._shown(self._answer)
 
     def apply(self) -> Removed:
         """Removes what was planned. Raises InfraError if that has changed, or is needed by now."""
         answer = self._ask(self._answer.version)
-        if answer.files or answer.freed_bytes:
+        ask_to_delete_leftovers(self._session.api, self._places)
+        if answer.files or answer.freed_bytes or self._places:
             for run in self._runs:
                 note_removal(self._session.tracking, run.run, self._paths, self._session.login.person)
         return self._shown(answer)
 
     def _shown(self, answer: Answer) -> Removed:
         ids = [run.id for run in self._runs]
-        return Removed(ids, answer.files, list(answer.names), answer.freed_bytes, answer.shared_bytes)
+        nodes = _nodes_of(self._places)
+        return Removed(ids, answer.files, list(answer.names), answer.freed_bytes, answer.shared_bytes, nodes)
 
     def _ask(self, version: str) -> Answer:
         tracking = self._session.tracking
@@ -92,6 +95,17 @@ class Removal:
             example = next(iter(self._runs), self.run).id
             raise InfraError(f"{brief}: {answer.problem}", remedy=f"To see its files: mlops pull {example} --list")
         return answer
+
+
+def _runs_with_files(session: Session, run: Run) -> list[Run]:
+    if run.kind != "sweep":
+        return [run]
+    below = runs_tagged(session.tracking, PARENT_TAG, run.id)
+    return [run_in_mlflow(found) for found in below if "mlops.kind" in tags_of(found)]
+
+
+def _nodes_of(places: Iterable[str]) -> list[str]:
+    return sorted({place.partition("/")[0] for place in places})
 
 
 def _plain(path: str, run: Run) -> str:
@@ -129,27 +143,34 @@ def _refuse_if_needed(run: Run, needs: Sequence[Need]) -> None:
     raise InfraError(f"The {need.kind} {need.name} needs the files of {run.id}", remedy=remedy)
 
 
-def waiting_files(session: Session, run: Run) -> list[Note]:
-    """Returns the notes of an ended run's files that wait on nodes. Raises InfraError if there are none."""
-    if run.state in ("waiting", "running"):
-        raise InfraError(f"{run.id} has not ended", remedy=f"mlops stop {run.id}")
-    ids = {run.id}
-    if run.kind == "sweep":
-        ids = {tags_of(found).get("mlops.id", "") for found in runs_tagged(session.tracking, PARENT_TAG, run.id)}
-    notes = [note for id_, found in notes_by_run(session).items() if id_ in ids for note in found]
-    if waiting := [note for note in notes if not note.is_lost]:
-        return waiting
-    raise InfraError(f"No files of {run.id} wait on a node", remedy=f"To remove its saved files: mlops rm {run.id}")
+class UnsavedFiles:
+    """What an ended run, or a sweep's runs, have on nodes: the files that wait for room, or else the leftovers."""
 
+    def __init__(self, session: Session, run: Run) -> None:
+        """Raises InfraError if there are none."""
+        if run.state in ("waiting", "running"):
+            raise InfraError(f"{run.id} has not ended", remedy=f"mlops stop {run.id}")
+        self._session = session
+        runs = _runs_with_files(session, run)
+        notes = notes_by_run(session)
+        self.waiting = [note for one in runs for note in notes.get(one.id, ()) if not note.is_lost]
+        self._places = []
+        if not self.waiting:
+            self._places = leftovers_to_remove(session.tracking, [one.artifacts for one in runs])
+        if not (self.waiting or self._places):
+            remedy = f"To remove its saved files: mlops rm {run.id}"
+            raise InfraError(f"No files of {run.id} wait on a node", remedy=remedy)
 
-def give_up(session: Session, notes: Sequence[Note]) -> list[str]:
-    """Has the nodes save what fits, and delete the rest. Returns their names."""
-    for note in notes:
-        ask_to_discard(session.api, note.origin.pod)
-        # A node that never returns must not keep the run from ending.
-        if is_silent(note):
-            write_note(session.api, replace(note, why=DISCARDED, time=time.time(), is_lost=True))
-    return sorted({note.origin.node for note in notes})
+    def give_up(self) -> list[str]:
+        """Has the nodes save what fits of the waiting files, and delete the rest. Returns their names."""
+        api = self._session.api
+        for note in self.waiting:
+            ask_to_discard(api, note.origin.pod)
+            # A node that never returns must not keep the run from ending.
+            if is_silent(note):
+                write_note(api, replace(note, why=DISCARDED, time=time.time(), is_lost=True))
+        ask_to_delete_leftovers(api, self._places)
+        return _nodes_of([*self._places, *(note.origin.node for note in self.waiting)])
 
 
 def check_not_removed(session: Session, id_: str, artifacts: str, say: Callable[[str], None]) -> None:

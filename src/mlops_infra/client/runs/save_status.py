@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
@@ -27,7 +27,7 @@ from mlops_infra.pod.snapshots.snapshot import FOLDER, FormatError, Stored, show
 def named_commits(session: Session, run: Run) -> dict[str, Commit]:
     """Returns a run's snapshots by name, the newest first, and then the late ones."""
     history = History(session.tracking, run.artifacts)
-    with _reading(run):
+    with reading_files(run):
         return _by_name(history.commits()) | history.late_commits()
 
 
@@ -41,7 +41,7 @@ def _by_name(commits: list[Commit]) -> dict[str, Commit]:
 
 
 @contextmanager
-def _reading(run: Run) -> Iterator[None]:
+def reading_files(run: Run) -> Iterator[None]:
     try:
         yield
     except FormatError as error:
@@ -71,7 +71,7 @@ class Kept:
                 raise InfraError(f"{run.id} has no snapshot {snapshot}", remedy=f"mlops pull {run.id} --list")
             return cls(run, commit.saved, snapshot, commit.generation, commit.is_whole, is_chosen=True)
         history = History(session.tracking, run.artifacts)
-        with _reading(run):
+        with reading_files(run):
             commits = history.commits(only_current=True) or history.commits()
             late = list(history.late_commits())
         if not commits:
@@ -136,11 +136,15 @@ class Kept:
         moment = time_text(min(copy.snapshot.time for copy in self.saved))
         return f"{self.run.id} has not ended. These are its files as of {moment}, except those being written."
 
-    def left_out(self) -> str:
-        """Names what was not kept on purpose, and what of that can still be fetched."""
+    def left_out(self, is_known: Callable[[str], bool] = lambda _: False) -> str:
+        """Names what was not kept on purpose, and what of that can still be fetched.
+
+        `is_known` gets a phrase, and says whether the user has just read it in the run's log.
+        """
         reasons = {path: why for copy in self.saved for path, why in copy.snapshot.left_out.items()}
+        reasons = {path: why for path, why in reasons.items() if not is_known(why)}
         if not reasons:
-            return self.about_leftovers()
+            return "" if is_known(f"mlops pull {self.run.id} --unsaved") else self.about_leftovers()
         # The node keeper may have found these after the log had ended, so each has its reason.
         paths = some_of(f"{with_tilde(path)} ({reasons[path]})" for path in sorted(reasons))
         return " ".join(filter(None, (f"not kept: {paths}.", self.about_leftovers())))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from mlops_infra.common.text import some_of
@@ -17,6 +17,8 @@ from mlops_infra.pod.contract.notes import (
     STORE_IS_FULL,
 )
 from mlops_infra.pod.contract.store_room import ASK_FOR_ROOM, StoreRoom
+
+_DISCARD = "discard."
 
 
 class NoRoomError(RequestError):
@@ -78,9 +80,25 @@ def ask_to_discard(api: Callable[..., Any], pod: str) -> None:
     api("PATCH", NOTES, {"data": {_discard_key(pod): "true"}})
 
 
+def ask_to_delete_leftovers(api: Callable[..., Any], places: Collection[str]) -> None:
+    """Has node keepers delete the folders of saved pods, each given as `NODE/POD`. An absent node does so later."""
+    requests = {}
+    for place in places:
+        node, _, pod = place.partition("/")
+        requests[_discard_key(pod)] = node
+    if requests:
+        api("PATCH", NOTES, {"data": requests})
+
+
+def pods_to_delete(api: Callable[..., Any], node: str) -> set[str]:
+    """Returns the pods for which `ask_to_delete_leftovers` has asked this node."""
+    data = (api("GET", NOTES) or {}).get("data", {})
+    return {key.removeprefix(_DISCARD) for key, value in data.items() if key.startswith(_DISCARD) and value == node}
+
+
 def is_discarded(api: Callable[..., Any], pod: str) -> bool:
     return _discard_key(pod) in (api("GET", NOTES) or {}).get("data", {})
 
 
 def _discard_key(pod: str) -> str:
-    return f"discard.{pod}"
+    return _DISCARD + pod

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from mlops_infra.common.json_types import Json
 from mlops_infra.common.sizes import size_text
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.notes import ask_to_delete_leftovers
 from mlops_infra.pod.common.removal import REMOVED, ask_to_remove, models_in_outputs, note_removal
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking, artifact_path, tags_of
@@ -16,6 +17,7 @@ from mlops_infra.pod.contract.jobs import PARENT_TAG, SCHEDULE_TAG
 from mlops_infra.pod.contract.store_needs import Need, read_needs
 from mlops_infra.pod.jobs.children import site_settings
 from mlops_infra.pod.jobs.trials import runs_tagged
+from mlops_infra.pod.snapshots.history import leftovers_to_remove
 
 CRON_JOB_TAG = "mlops.cron_job"
 """The tag of a scheduled run with the UID of its CronJob. Another schedule may have, or have had, the same name."""
@@ -47,11 +49,13 @@ def remove_outdated_files(api: Api, tracking: Tracking, name: str, cron_job: str
     if not going:
         return
     folders = [artifact_path(run["artifact_uri"]) for run in going]
+    places = leftovers_to_remove(tracking, folders)
     answer = ask_to_remove(tracking, folders, (), needs)
     if not answer.problem:
         answer = ask_to_remove(tracking, folders, (), _needs_in_workspace(api), answer.version)
     if answer.problem:
         raise RequestError("", 409, answer.problem)
+    ask_to_delete_leftovers(api, places)
     for run in going:
         note_removal(tracking, run["run_id"], (), f"the schedule {name} (--keep-last {count})")
     say(f"removed the files of older runs, which frees {size_text(answer.freed_bytes)}")

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.notes import remove_note
+from mlops_infra.pod.common.notes import pods_to_delete, remove_note
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.notes import read_notes, write_note
@@ -63,6 +63,8 @@ class LeftSpools:
         self._say = say
         self._tasks: dict[str, _Task] = {}
         self._cleared: set[str] = set()
+        self._unwanted: set[str] = set()
+        """The pods whose runs' files were removed, so that their leftovers go too."""
         self._tidied = float("-inf")
 
     def save(self) -> None:
@@ -113,7 +115,7 @@ class LeftSpools:
                 erase(int(place.parent.name), place.name, [])
             return
         is_old = age >= _REUSABLE_SECONDS
-        is_expired = is_old and not (place / LEFTOVERS).exists()
+        is_expired = place.name in self._unwanted or (is_old and not (place / LEFTOVERS).exists())
         ends_offers = (is_old or Disk.of(place.parent).needs_pruning) and any(place.glob(OFFERS))
         if place.name in self._cleared and not (is_expired or ends_offers):
             return
@@ -131,7 +133,12 @@ class LeftSpools:
             self._cleared.add(place.name)
 
     def _tidy_notes(self) -> None:
-        for note in read_notes(self._api):
+        notes = read_notes(self._api)
+        self._unwanted = pods_to_delete(self._api, self._node)
+        for pod in self._unwanted - {note.origin.pod for note in notes}:
+            if not os.path.lexists(self._runs / pod):
+                remove_note(self._api, pod)
+        for note in notes:
             pod = note.origin.pod
             if note.origin.node != self._node or note.is_lost:
                 continue

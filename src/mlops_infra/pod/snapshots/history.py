@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from mlops_infra.pod.common.tracking import Tracking
@@ -141,6 +142,22 @@ class History:
     def _read(self, parts: Parts) -> Commit:
         saved = [self.part(rank, generation) for rank, generation in sorted(parts.by_rank.items())]
         return Commit(parts.generation, saved, parts.is_whole)
+
+
+def places_of_leftovers(tracking: Tracking, artifacts: str) -> list[str]:
+    """Returns `NODE/POD` of each pod of a run that has left unsaved files on its node."""
+    history = History(tracking, artifacts)
+    commits = [*history.commits(), *history.late_commits().values()]
+    return sorted({place for commit in commits for copy in commit.saved for place in copy.snapshot.leftovers})
+
+
+def leftovers_to_remove(tracking: Tracking, folders: Iterable[str]) -> list[str]:
+    """Returns `NODE/POD` for the runs with these artifacts. A run with a damaged list has to be removable too."""
+    places = []
+    for artifacts in folders:
+        with suppress(FormatError):
+            places += places_of_leftovers(tracking, artifacts)
+    return places
 
 
 def last_snapshots(tracking: Tracking, artifacts: str) -> list[Saved]:
