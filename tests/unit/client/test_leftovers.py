@@ -20,7 +20,7 @@ from mlops_infra.client.runs.save_status import Kept
 from mlops_infra.common.threads import in_background
 from mlops_infra.pod.common.notes import ask_to_delete_leftovers
 from mlops_infra.pod.contract.recipe import Recipe
-from mlops_infra.pod.node_cache.leftover_pruning import prune_leftovers
+from mlops_infra.pod.node_cache.leftover_pruning import free_room, prune_leftovers
 from mlops_infra.pod.node_keeper import CacheWatch
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.saving.withheld import fingerprints_of
@@ -176,12 +176,13 @@ def ended(platform, client, tmp_path, monkeypatch):
     async def execute(_session, pod, _container, command):
         assert platform.kubernetes[f"pods/{pod}"]["spec"]["containers"][0]["volumeMounts"][0]["readOnly"]
         words = [sys.executable, *command[1:-1], f"{tmp_path}/node{command[-1]}"]
-        output = subprocess.run(words, capture_output=True, check=True).stdout
+        done = subprocess.run(words, capture_output=True, check=True)
+        output = done.stdout
         is_listing = output.startswith(b"[")
         last_byte = None if is_listing else transfer.last_byte
         if not is_listing:
             transfer.sent += tarfile.open(fileobj=BytesIO(output)).getnames()  # noqa: SIM115
-        messages = [b"\1" + output[:last_byte]]
+        messages = [b"\2" + done.stderr, b"\1" + output[:last_byte]]
         if last_byte is None:
             messages.append(b"\3" + json.dumps({"status": "Success"}).encode())
 
@@ -272,3 +273,15 @@ def test_it_says_so_if_the_node_has_needed_the_room(client, ended, tmp_path):
     next(tmp_path.glob("node/runs/*/leftovers")).unlink()
     with pytest.raises(InfraError, match="no longer on worker"):
         client.pull_unsaved(ended.run)
+
+
+def test_it_names_what_the_node_has_deleted_if_only_the_small_files_are_left(platform, client, ended, tmp_path):
+    platform.agent.keeping._spool.close()
+    (spool,) = tmp_path.glob("node/runs/*")
+    (spool / "work/code/args.json").write_text(TOKEN)
+    (spool / "leftovers").write_text(json.dumps(["tmp/d", "work/code/args.json"]))
+    (spool / "saved").touch()
+    assert free_room([spool.parent], 2**40) and not free_room([spool.parent], 2**40)
+    pulled = client.pull_unsaved(ended.run)
+    assert [path.name for path in pulled.files] == ["args.json"]
+    assert pulled.notices == ["the node has needed the room, and has deleted 'tmp/d'"]

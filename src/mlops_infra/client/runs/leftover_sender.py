@@ -16,6 +16,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+_NAMED = 10
+
 
 def main(ranges: list[str], listing: Path) -> None:
     """Finds no files if the node keeper has deleted them."""
@@ -30,6 +32,7 @@ def main(ranges: list[str], listing: Path) -> None:
         paths = json.loads(listing.read_bytes())
     files = sorted({file for path in paths for file in _files_at(spool, path)})
     if not ranges:
+        _name_deleted(listing.with_suffix(".deleted"))
         json.dump(files, sys.stdout)
         return
     with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", format=tarfile.PAX_FORMAT) as archive:
@@ -38,6 +41,15 @@ def main(ranges: list[str], listing: Path) -> None:
             for path, _, _ in files[first : last + 1]:
                 archive.inodes.clear()  # type: ignore[attr-defined]  # So each hard link is sent as a file of its own.
                 archive.add(spool / path, path)
+
+
+def _name_deleted(listing: Path) -> None:
+    with suppress(FileNotFoundError):
+        paths = json.loads(listing.read_bytes())
+        more = f" and {len(paths) - _NAMED} more" if paths[_NAMED:] else ""
+        sys.stderr.write(
+            f"the node has needed the room, and has deleted {', '.join(map(ascii, paths[:_NAMED]))}{more}\n"
+        )
 
 
 def _files_at(spool: Path, path: str) -> Iterator[tuple[str, int, float]]:

@@ -114,8 +114,13 @@ def keep_only_small_results(spool: Path) -> bool:
         if room >= 0:
             staying.add(path)
     if staying:
+        deleted = _read_list(spool) - staying
         _clear(spool, lambda _: False, (), staying)
-        _write_list(spool, staying)
+        if deleted:
+            # Otherwise whoever fetches the rest would take it for all.
+            with suppress(OSError):
+                write_file(spool / f"{LEFTOVERS}.deleted", json.dumps(sorted(deleted)).encode())
+            _write_list(spool, staying)
     return bool(staying)
 
 

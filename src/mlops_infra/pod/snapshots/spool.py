@@ -14,6 +14,7 @@ It outlasts its pod. The pod holds a lock on it, and the node keeper saves what 
     saved          a mark: nothing is left to store
     reusable-*     lists of stored files that the run's next pod can take from work/ and tmp/
     leftovers      the list of unsaved paths that stay in work/ and tmp/ until the room is needed
+    leftovers.deleted  those of them that have gone for that, while small ones stay
 
 A stored spool may have no proof, and may have only the files up to `end`.
 """
