@@ -496,6 +496,7 @@ class Client:
             submission = submission_of_run(self.session, earlier, options, self._say)
             env_files = read_env_files(options, self._folder, self._say)
             submission.kept_secrets = env_files.secrets_for_repeating(submission.recipe.secrets, self._say)
+            submission.recipe = env_files.with_guesses(submission.recipe)
         else:
             submission = self._of_project(command, *completed(options, "run", self._folder, self._say))
         if earlier and resume:

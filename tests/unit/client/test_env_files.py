@@ -1,5 +1,6 @@
 """`--env-file`, on a platform in memory."""
 
+import json
 from contextlib import nullcontext
 from dataclasses import replace
 
@@ -12,6 +13,7 @@ from mlops_infra.client.main import run as mlops
 from mlops_infra.client.project.env_files import PATHS_TAG, read_env_files
 from mlops_infra.client.project.tree import git
 from mlops_infra.client.runs.prepare import submission_of_tree
+from mlops_infra.pod.saving.withheld import fingerprints_of
 
 WITH_FILE = Options(image="debian:12", env_files=[".env"])
 
@@ -28,6 +30,16 @@ def test_its_values_are_only_in_the_secret(platform, client, write, encoding):
     assert secrets_of(platform, run) == {"A": "s3cr3t", "B": "s3cr3t\nü", "C": ""}
     del platform.kubernetes[f"secrets/{run.job}"]
     assert "s3cr3t" not in f"{platform.kubernetes}{platform.mlflow}" and ".env" not in str(client.said)
+
+
+def test_a_setting_withholds_nothing_when_a_run_of_release_0_6_is_repeated(platform, client, write):
+    write({".env": "METRIC_KEY=val_loss"})
+    run = client.run(["true"], WITH_FILE)
+    stored = stored_recipe(platform, run)
+    del stored["tags"]["mlops.guessed_secrets"]
+    platform.mlflow[f"{run.artifacts}/mlops.json"] = json.dumps(stored).encode()
+    recipe = client.prepare_run([], Options(env_files=[".env"]), again=run.id, resume="").recipe
+    assert fingerprints_of(recipe, {"METRIC_KEY": "val_loss"}) == []
 
 
 def test_it_goes_after_what_is_typed_and_before_the_defaults(platform, client, write, monkeypatch):

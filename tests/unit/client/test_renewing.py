@@ -25,6 +25,7 @@ from mlops_infra.pod.contract.order import Identity, Order
 from mlops_infra.pod.contract.programs_release import PROGRAMS, RELEASE, has_older_programs
 from mlops_infra.pod.contract.recipe import NO_SAVE_LIMIT, Recipe, StoredClient, Timetable
 from mlops_infra.pod.jobs import objects, schedule
+from mlops_infra.pod.saving.withheld import fingerprints_of
 
 EARLIER = json.loads(Path(__file__).with_name("earlier_endpoints.json").read_text())
 
@@ -172,9 +173,24 @@ def test_a_colleagues_schedule_keeps_its_id_and_its_pause_and_gets_this_client(p
     assert before.is_outdated and mlops(["renew", "nightly"]) == 0
     assert client.get_schedule("nightly") == replace(before, is_outdated=False)
     new = schedule.order_in(platform.kubernetes["cronjobs/scheduled-nightly"])
-    assert new.recipe == replace(recipe, client=new.recipe.client, save_limit=NO_SAVE_LIMIT)
+    assert new.recipe == replace(recipe, client=new.recipe.client, save_limit=NO_SAVE_LIMIT, tags=new.recipe.tags)
+    assert recipe.tags.items() <= new.recipe.tags.items()
     assert new.identity == order.identity and new.recipe.client.path in platform.mlflow
     assert f"configmaps/{objects.programs()['metadata']['name']}" in platform.kubernetes
+
+
+def test_a_setting_from_the_env_file_of_release_0_6_withholds_no_result_after_the_renewal(platform, client):
+    values = {"METRIC_KEY": "val_loss", "HF_TOKEN": "hf_0123456789abcdef", "PASSWORD": "correct horse"}
+    timetable = Timetable(cron="0 3 * * *", time_zone="UTC", deadline=60)
+    tags = {"mlops.command": "true"}
+    recipe = Recipe(name="nightly", command=["true"], secrets=list(values), tags=tags, timetable=timetable)
+    old = schedule.cron_job(Order(recipe=recipe, identity=Identity("a1", "bob"), cache_size=1), SETTINGS)
+    old["spec"]["jobTemplate"]["spec"]["template"]["metadata"]["labels"][PROGRAMS] = "0.6.0"
+    platform.kubernetes("POST", "cronjobs", old)
+    assert mlops(["renew", "nightly"]) == 0
+    found = fingerprints_of(schedule.order_in(platform.kubernetes["cronjobs/scheduled-nightly"]).recipe, values)
+    assert {secret.name for secret in found if secret.is_certain} == {"HF_TOKEN"}
+    assert "PASSWORD" in {secret.name for secret in found}
 
 
 def test_a_failed_start_is_undone_after_an_interruption_too(serve, monkeypatch):

@@ -18,6 +18,7 @@ from mlops_infra.client.project.laptop_paths import local_paths_in
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.loading.files import Unreadable, read_bytes
 from mlops_infra.pod.contract.credentials import GUESSED_TAG, has_two_signs_of_a_secret, is_credential
+from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.secret_files import SETTINGS_TAG
 
 PATHS_TAG = "mlops.env_files"
@@ -60,6 +61,12 @@ class EnvFiles:
         doubtful = {name for name, value in self.secrets.items() if not has_two_signs_of_a_secret(name, value)}
         names = {SETTINGS_TAG: settings, GUESSED_TAG: sorted(doubtful.difference(settings))}
         return {tag: ",".join(names[tag]) for tag in names if names[tag]}
+
+    def with_guesses(self, repeated: Recipe) -> Recipe:
+        """Returns an earlier run's recipe with the tag of the mere guesses. One from before 0.7 lacks it."""
+        if guessed := self.tags().get(GUESSED_TAG):
+            return replace(repeated, tags={GUESSED_TAG: guessed} | repeated.tags)
+        return repeated
 
     def paths_tag(self, root: Path) -> dict[str, str]:
         """Returns the tag that names the files in this project. An empty list says that there are none."""

@@ -9,7 +9,9 @@ from mlops_infra.client.runs.inside import ClientArchive
 from mlops_infra.client.runs.resuming import without_default_limit
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.common.api import unchanged_since
+from mlops_infra.pod.contract.credentials import UNSORTED_TAG
 from mlops_infra.pod.contract.order import Order
+from mlops_infra.pod.contract.programs_release import has_older_programs
 from mlops_infra.pod.contract.secret_files import CREDENTIALS_TAG
 from mlops_infra.pod.contract.settings import Settings
 from mlops_infra.pod.jobs import objects
@@ -56,6 +58,8 @@ def plan_renewal(cron_job: Json, settings: Settings) -> RenewalPlan | None:
 def plan_job_template(cron_job: Json, order: Order, settings: Settings) -> tuple[dict[str, bytes], list[Json]]:
     """Returns the files that MLflow must have first, and the patch that gives the CronJob this release's programs."""
     recipe = without_default_limit(order.recipe)
+    if recipe.secrets and has_older_programs(cron_job["spec"]["jobTemplate"]["spec"]["template"], "0.7.0"):
+        recipe = replace(recipe, tags=recipe.tags | {UNSORTED_TAG: "true"})
     artifacts = {}
     if recipe.client:
         archive = ClientArchive.of_this_release()

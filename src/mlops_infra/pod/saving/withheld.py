@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import BinaryIO, NamedTuple
 
 from mlops_infra.pod.common.masking import printed_forms, secrets_among
-from mlops_infra.pod.contract.credentials import GUESSED_TAG, has_secret_value, has_two_signs_of_a_secret
+from mlops_infra.pod.contract.credentials import GUESSED_TAG, UNSORTED_TAG, has_secret_value, has_two_signs_of_a_secret
 from mlops_infra.pod.contract.model_sources import names_in
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.contract.run_login import PASSWORD, SECRET_KEY
@@ -84,12 +84,13 @@ def secrets_in_logs(recipe: Recipe, variables: Mapping[str, str]) -> set[bytes]:
 def fingerprints_of(recipe: Recipe, variables: Mapping[str, str]) -> list[Fingerprint]:
     """Returns those of the secrets that withhold a file: the declared ones, and the guessed ones that look like it."""
     guessed = {*_credentials(recipe), *recipe.tags.get(GUESSED_TAG, "").split(",")}
+    doubtful = guessed.union(recipe.secrets) if UNSORTED_TAG in recipe.tags else guessed
     found = []
     for name, value in secret_values(recipe, variables).items():
         text = os.fsdecode(value)
         if name in guessed and not has_secret_value(name, text):
             continue
-        is_certain = (name not in guessed or has_two_signs_of_a_secret(name, text)) and not _is_ordinary_word(value)
+        is_certain = (name not in doubtful or has_two_signs_of_a_secret(name, text)) and not _is_ordinary_word(value)
         for form in sorted({value, json.dumps(text)[1:-1].encode()}):
             # A longer start makes the search faster, and gives more of the value away.
             start = form[: min(len(form) // 3, _LONGEST_START)]
