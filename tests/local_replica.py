@@ -69,12 +69,12 @@ def process(command, port=0, **options):
                 os.killpg(child.pid, signal.SIGKILL)
 
 
-def environment(name, packages):
+def environment(name, packages, python=sys.executable):
     """Returns the Python of a cached environment with these packages."""
     uv = uv_program(PRODUCTS)
 
     def install(into):
-        subprocess.run([uv, "venv", "-q", "--relocatable", "--python", sys.executable, into / "venv"], check=True)
+        subprocess.run([uv, "venv", "-q", "--relocatable", "--python", python, into / "venv"], check=True)
         subprocess.run([uv, "pip", "install", "-q", "--python", into / "venv", *packages], check=True)
 
     return (

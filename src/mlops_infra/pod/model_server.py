@@ -24,9 +24,9 @@ from mlops_infra.pod.common.text import say
 from mlops_infra.pod.contract.names import REPLAY_HEADER
 from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference import model_predictor
-from mlops_infra.pod.inference.model_calls import Answer, Request
+from mlops_infra.pod.inference.model_calls import Answer, Request, StartError
 from mlops_infra.pod.inference.model_memory import PER_BYTE, MemoryLimits, memory_for
-from mlops_infra.pod.inference.model_predictor import Loaded, StartError
+from mlops_infra.pod.inference.model_predictor import Loaded
 from mlops_infra.pod.inference.model_queue import Queue
 
 _Receive = Callable[[], Awaitable[Json]]

@@ -16,6 +16,16 @@ from mlops_infra.pod.jobs.objects import model_server
 
 MODEL_PORT = 8080
 SERVER_PACKAGES = (*LOADER_PACKAGES, "uvicorn", "uvloop", "httptools")
+_SOUND_TASKS = ("automatic-speech-recognition", "audio-classification")
+_SOUND_PACKAGES = ("soundfile", "soxr")
+"""They decode callers' sounds. A pipeline's own requirements do not, because transformers counts on FFmpeg."""
+
+
+def server_packages(description: str) -> tuple[str, ...]:
+    """Returns what the model server needs for the model with this MLmodel."""
+    if any(f" task: {task}\n" in description for task in _SOUND_TASKS):
+        return (*SERVER_PACKAGES, *_SOUND_PACKAGES)
+    return SERVER_PACKAGES
 
 
 def model_recipe(  # noqa: PLR0917
@@ -39,5 +49,6 @@ def model_recipe(  # noqa: PLR0917
         return recipe
     if (python := model.python(options.python)) in ("3.8", "3.9"):
         raise InfraError(f"{uri} needs Python {python}", remedy="Serve it with --python 3.10, or log it again.")
-    needs, python = model.environment(session.tracking, SERVER_PACKAGES, options.packages, python, say)
+    ours = server_packages(model.description)
+    needs, python = model.environment(session.tracking, ours, options.packages, python, say)
     return replace(recipe, needs=needs, python=python)

@@ -58,6 +58,18 @@ def rows_in(data: Any) -> int:
     return len(next(iter(data.values())) if isinstance(data, dict) else data)
 
 
+def has_rows(result: Any, count: int) -> bool:
+    """Whether a result has this many rows, or each of its outputs has."""
+    if isinstance(result, dict):
+        return all(has_rows(values, count) for values in result.values())
+    if isinstance(result, list) and result and all(isinstance(values, np.ndarray) for values in result):
+        # These are the probabilities for each of several targets.
+        return len(result) == count or all(has_rows(values, count) for values in result)
+    if isinstance(result, list):
+        return len(result) == count
+    return tuple(getattr(result, "shape", ()))[:1] == (count,)
+
+
 def joined(inputs: Sequence[Any]) -> Any:
     """Returns a copy, so the model cannot change the inputs themselves."""
     first = inputs[0]

@@ -28,6 +28,10 @@ class Answer(NamedTuple):
         return cls(status, json.dumps({"error": text}).encode())
 
 
+class StartError(Exception):
+    """The model cannot be served. The text says why."""
+
+
 class RefusedError(Exception):
     """A request gets this answer, and no prediction."""
 

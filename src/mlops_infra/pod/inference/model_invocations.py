@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
-import base64
 import json
 from collections.abc import Callable
 from io import StringIO
 from typing import Any
 
 import numpy as np
-import pandas as pd
 from mlflow.pyfunc import scoring_server
 from mlflow.types import Schema
 from mlflow.utils.proto_json_utils import cast_df_types_according_to_schema
 
 from mlops_infra.common.json_types import Json
 from mlops_infra.pod.inference.model_calls import Call, RefusedError, Request
+from mlops_infra.pod.inference.model_csv import CsvReader
 from mlops_infra.pod.inference.model_methods import METHOD, PROBABILITIES, Methods
-from mlops_infra.pod.inference.model_values import InputTypes
+from mlops_infra.pod.inference.model_values import InputTypes, bytes_of
 
+_JSON = "application/json"
+_CSV = "text/csv"
+_PARQUET = "application/vnd.apache.parquet"
 _TABLES = {"dataframe_records", "dataframe_split"}
 _TENSORS = {"inputs", "instances"}
 
@@ -42,7 +44,8 @@ def _is_from_type_hint(metadata: Any) -> bool:
 
 
 class Invocations:
-    def __init__(self, metadata: Any, methods: Methods, *, is_strict: bool) -> None:
+    def __init__(self, methods: Methods, *, is_strict: bool) -> None:
+        metadata = methods.metadata
         self._metadata, self._schema = metadata, metadata.get_input_schema()
         self._methods = methods
         self._is_strict = is_strict
@@ -52,18 +55,20 @@ class Invocations:
         self._array_type = columns[0].type if is_one_tensor else None
         self._converts = is_strict and bool(columns)
         self._types = InputTypes(self._schema if self._converts else None)
+        self._reads_own_input = methods.kind.reads_own_input
+        self._csv = CsvReader(self._schema, methods.kind)
 
     def read(self, request: Request) -> Call:
         """Raises RefusedError, or whatever MLflow raises for a wrong request."""
         media_type = _media_type(request.content_type)
-        if media_type == "application/json" and isinstance(asked := json.loads(request.body), dict):
+        if media_type == _JSON and isinstance(asked := json.loads(request.body), dict):
             return self._call_in_json(asked)
-        if "parquet" in media_type:
+        if media_type == _PARQUET:
             return self._call(request.body, media_type, is_table=True)
+        if media_type == _CSV and (self._is_strict or self._reads_own_input):
+            return Call(self._table_in_csv(request.body), None, _predictions)
         # Earlier releases of MLflow take only text.
         text = request.body.decode(json.detect_encoding(request.body))
-        if media_type == "text/csv" and self._converts and not self._schema.is_tensor_spec():
-            return Call(self._decoded(self._table_in_csv(text), is_csv=True), None, _predictions)
         return self._call(text, media_type, is_table=False)
 
     def _call_in_json(self, asked: Json) -> Call:
@@ -74,9 +79,12 @@ class Invocations:
                     return Call(self._types.array_of(rows, self._array_type), None, _predictions)
         if self._is_strict and asked.keys() & (_TABLES | _TENSORS) and (METHOD in asked or asked.get("parameters")):
             raise RefusedError(400, "/invocations reads parameters only in `params`. Send them there.")
+        if self._reads_own_input and len(keys := asked.keys() & (_TABLES | _TENSORS)) == 1 and keys <= _TENSORS:
+            # MLflow would make one array of the values, and so texts of the numbers beside a text.
+            return self._with_params(asked[keys.pop()], asked.get("params"), _predictions)
         for key in asked.keys() & _TENSORS:
             asked[key] = self._types.convert(asked[key])
-        return self._call(asked, "application/json", is_table=bool(asked.keys() & _TABLES))
+        return self._call(asked, _JSON, is_table=bool(asked.keys() & _TABLES))
 
     def _call(self, body: bytes | str | Json, content_type: str, *, is_table: bool) -> Call:
         recorder = _Recorder(self._metadata)
@@ -92,11 +100,14 @@ class Invocations:
             data = self._cast(data)
         if self._binary and not isinstance(body, bytes):
             data = self._decoded(data, is_csv="csv" in content_type)
-        params, method = self._methods.read_params(recorder.params)
+        # The answers to chat requests are not wrapped in an object with `predictions`.
+        return self._with_params(data, recorder.params, _unwrapped if trial.response == "0" else _predictions)
+
+    def _with_params(self, data: Any, given: Any, encode: Callable[[Any], str]) -> Call:
+        params, method = self._methods.read_params(given)
         if method:
             return Call(data, params, self._predictions_of_method, (method,))
-        # The answers to chat requests are not wrapped in an object with `predictions`.
-        return Call(data, params, _unwrapped if trial.response == "0" else _predictions)
+        return Call(data, params, encode)
 
     def _cast(self, table: Any) -> Any:
         """Lets MLflow cast the columns that do not have their type yet. It takes long for each."""
@@ -109,15 +120,12 @@ class Invocations:
             schema = Schema(pending)
         return cast_df_types_according_to_schema(table, schema)
 
-    def _table_in_csv(self, text: str) -> Any:
-        """MLflow's way cannot read times, and lets whole numbers overflow."""
-        dtypes = {}
-        for name, dtype in zip(self._schema.input_names(), map(np.dtype, self._schema.pandas_types()), strict=True):
-            if dtype.kind not in "bi":
-                dtypes[name] = object if dtype.kind == "M" else dtype
-        table = pd.read_csv(StringIO(text), dtype=dtypes)
+    def _table_in_csv(self, body: bytes) -> Any:
+        table = self._csv.read(body)
         self._types.convert_table(table)
-        return table
+        if self._schema and (self._schema.is_tensor_spec() or not self._converts):
+            return self._cast(table)
+        return self._decoded(table, is_csv=True)
 
     def _predictions_of_method(self, results: Json) -> str:
         if PROBABILITIES in results:
@@ -128,37 +136,30 @@ class Invocations:
     def _decoded(self, data: Any, *, is_csv: bool) -> Any:
         """Returns the data with bytes in place of base64. MLflow does that only for its two formats of tables."""
         if isinstance(data, dict):
-            return {name: _bytes_of(value) if name in self._binary else value for name, value in data.items()}
+            return {name: bytes_of(value, name) if name in self._binary else value for name, value in data.items()}
         if isinstance(data, list):
             return [self._decoded(row, is_csv=False) for row in data]
         if is_csv:
             names = [name for name in data.columns if name in self._binary]
-            return data.assign(**{name: data[name].map(_bytes_of) for name in names})
+            return data.assign(**{name: bytes_of(data[name].to_numpy(object), name) for name in names})
         if isinstance(data, np.ndarray | bytes):
-            return _bytes_of(data)
+            return bytes_of(data, self._binary[0] or 0)
         return data
 
 
 def _media_type(content_type: str) -> str:
-    if ";" not in content_type:
-        return content_type.strip()
-    media_type, *options = map(str.strip, content_type.split(";"))
-    if any(option.lower() != "charset=utf-8" for option in options):
+    media_type, *options = map(str.strip, content_type.lower().split(";"))
+    if media_type not in (_JSON, _CSV, _PARQUET):
+        raise RefusedError(
+            415, f"The content type must be {_JSON}, {_CSV} or {_PARQUET}. Send a file in JSON, as base64."
+        )
+    if any(option != "charset=utf-8" for option in options):
         raise RefusedError(415, "The content type has a parameter other than charset=utf-8. Send UTF-8.")
     return media_type
 
 
 def _has_type(spec: Any, dtype: Any) -> bool:
     return hasattr(spec.type, "to_numpy") and dtype.kind in "bifM" and dtype == spec.type.to_numpy()
-
-
-def _bytes_of(value: Any) -> Any:
-    if isinstance(value, str | bytes):
-        return base64.b64decode(value)
-    if isinstance(value, np.ndarray | list):
-        # An array of numpy's own type for bytes would drop the zeros at their end.
-        return np.frompyfunc(_bytes_of, 1, 1)(np.asarray(value))
-    return value
 
 
 def _predictions(result: Any) -> str:

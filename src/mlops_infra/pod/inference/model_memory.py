@@ -50,9 +50,9 @@ class MemoryLimits:
 def memory_for(request: Request, limit: int) -> int:
     """Returns an estimate of the bytes that a request needs, without parsing it. Beyond `limit` it may be too low."""
     body = request.body
-    if "parquet" in request.content_type and not request.is_v2:
+    if "parquet" in request.content_type.lower() and not request.is_v2:
         return _memory_for_parquet(body, limit)
-    if "csv" in request.content_type and not request.is_v2:
+    if "csv" in request.content_type.lower() and not request.is_v2:
         return len(body) * PER_BYTE + (body.count(b",") + body.count(b"\n")) * _PER_CSV_VALUE
     return len(body) * PER_BYTE + sum(map(body.count, b",:[{")) * _PER_OBJECT
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import deepcopy
@@ -11,6 +12,7 @@ import numpy as np
 from mlflow.pyfunc import PyFuncModel
 
 from mlops_infra.common.json_types import Json
+from mlops_infra.pod.inference.kinds.base import Kind
 from mlops_infra.pod.inference.model_calls import Call, RefusedError
 from mlops_infra.pod.inference.model_values import converter_for
 
@@ -24,9 +26,18 @@ USUAL = ""
 class Methods:
     """If it is not strict, it offers only the usual method, and leaves the parameters to MLflow."""
 
-    def __init__(self, model: Any, *, is_strict: bool) -> None:
+    def __init__(self, model: Any, kind: Kind, *, is_strict: bool) -> None:
         self._is_strict = is_strict
+        self.kind = kind
+        self.metadata = model.metadata
+        """That of the model, but without the inputs of its signature if its kind checks those."""
+        if kind.reads_own_input and model.metadata.signature:
+            self.metadata = deepcopy(model.metadata)
+            self.metadata.signature.inputs = None
+        usual = model.metadata.flavors["python_function"].get("predict_fn", LABELS)
         self._models = {USUAL: model}
+        if type(kind) is not Kind:
+            self._models[USUAL] = PyFuncModel(self.metadata, _Method(kind, getattr(model._model_impl, usual)))
         specs = getattr(model.metadata.get_params_schema(), "params", ())
         self.params = {spec.name: spec for spec in specs}
         self.classes: list[Any] = []
@@ -35,9 +46,9 @@ class Methods:
             self.classes = classifier.classes_.tolist()
             for name in (LABELS, PROBABILITIES):
                 # MLflow's class enforces the signature.
-                self._models[name] = PyFuncModel(model.metadata, _Method(getattr(classifier, name)))
-            if model.metadata.flavors["python_function"].get("predict_fn", LABELS) == LABELS:
-                self._models[LABELS] = model
+                self._models[name] = PyFuncModel(self.metadata, _Method(kind, getattr(classifier, name)))
+            if usual == LABELS:
+                self._models[LABELS] = self._models[USUAL]
 
     def predict(self, call: Call, data: Any) -> Any:
         """Returns the result, or the results by method if the call names methods."""
@@ -88,11 +99,22 @@ class Methods:
 
 
 class _Method:
-    def __init__(self, method: Callable[[Any], Any]) -> None:
+    """Calls a method in the way of the model's kind, with data that has passed the signature."""
+
+    def __init__(self, kind: Kind, method: Callable[..., Any]) -> None:
+        self._kind = kind
         self._method = method
+        # A pipeline of scikit-learn has `**params`, which are something else.
+        parameter = inspect.signature(method).parameters.get("params")
+        self._takes_params = parameter is not None and parameter.kind != parameter.VAR_KEYWORD
 
     def predict(self, data: Any, params: Json | None = None) -> Any:
-        return self._method(data)
+        result = self._kind.predict(self._call, data, params)
+        self._kind.check_rows(data, result)
+        return result
+
+    def _call(self, data: Any, params: Json | None) -> Any:
+        return self._method(data, params=params) if self._takes_params else self._method(data)
 
 
 def _classifier_in(model: Any) -> Any:

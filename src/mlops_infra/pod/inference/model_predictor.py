@@ -28,7 +28,9 @@ from mlops_infra.pod.contract.model_inputs import LENIENT_INPUTS
 from mlops_infra.pod.contract.names import BATCH_HINT
 from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference import model_batches
-from mlops_infra.pod.inference.model_calls import Answer, Call, RefusedError, Request, as_valid_json
+from mlops_infra.pod.inference.kinds.detect import kind_of
+from mlops_infra.pod.inference.model_calls import Answer, Call, RefusedError, Request, StartError, as_valid_json
+from mlops_infra.pod.inference.model_downloads import ForbiddenHostError
 from mlops_infra.pod.inference.model_invocations import Invocations
 from mlops_infra.pod.inference.model_methods import Methods
 from mlops_infra.pod.inference.model_v2 import OpenInference
@@ -37,10 +39,6 @@ _LOG = logging.getLogger("mlops")
 _EXAMPLE = Path("serving_input_example.json")
 _MOST_FORMS = 1000
 _TRIAL_BATCH, _SLOWEST_TRIAL, _WORTH_A_HINT = 32, 0.25, 2
-
-
-class StartError(Exception):
-    """The model cannot be served. The text says why."""
 
 
 @dataclass(frozen=True)
@@ -60,10 +58,11 @@ class Predictor:
     """It makes one prediction at a time, because models need not be thread-safe."""
 
     def __init__(self, served: ServedModel, model: Any, *, is_strict: bool) -> None:
-        self._methods = Methods(model, is_strict=is_strict)
-        self._invocations = Invocations(model.metadata, self._methods, is_strict=is_strict)
+        self.kind = kind_of(model)
+        self._methods = Methods(model, self.kind, is_strict=is_strict)
+        self._invocations = Invocations(self._methods, is_strict=is_strict)
         self.v2 = OpenInference(served, model.metadata, self._methods, is_strict=is_strict)
-        columns = getattr(model.metadata.get_input_schema(), "inputs", [])
+        columns = getattr(self._methods.metadata.get_input_schema(), "inputs", [])
         is_nested = any(not hasattr(column.type, "name") for column in columns)
         self._form_of = partial(model_batches.form_of, has_nested_columns=is_nested)
         self._fits: dict[Hashable, bool] = {}
@@ -84,8 +83,11 @@ class Predictor:
                 call = self._read(request)
             except RefusedError as error:
                 answers[number] = error.answer
+                continue
+            if form := self._form_of(call):
+                groups[form][number] = call
             else:
-                groups[self._form_of(call) or number][number] = call
+                answers[number] = self._predict(call)
         for calls in groups.values():
             together = self.answer_together(list(calls.values())) if len(calls) > 1 else None
             answers |= zip(calls, together or map(self._predict, calls.values()), strict=True)
@@ -128,9 +130,9 @@ class Predictor:
 
     def batch_gain(self, example: Request) -> float:
         """Returns how many times as fast copies of a request are answered together; 0 if their answers change."""
-        calls = [self._read(example) for _ in range(_TRIAL_BATCH)]
-        if not self._form_of(calls[0]):
+        if not self._form_of(self._read(example)):
             return 0
+        calls = [self._read(example) for _ in range(_TRIAL_BATCH)]
         alone, seconds = min((timed(self, [example]) for _ in range(3)), key=lambda trial: trial[1])
         together = self.answer_together(calls)
         if not together or not _are_close(json.loads(alone[0].body), json.loads(together[-1].body)):
@@ -145,16 +147,35 @@ class Predictor:
         except Exception as error:
             raise RefusedError(400, f"{type(error).__name__}: {error}") from None
         if request.is_replay:
-            return replace(call, is_replay=True)
-        return call
+            call = replace(call, is_replay=True)
+        try:
+            data = self.kind.prepare(call.data)
+        except RefusedError:
+            raise
+        except Exception as error:
+            raise RefusedError(500, _failure(call, error)) from None
+        return call if data is call.data else replace(call, data=data)
+
+    def names_forbidden_host(self, request: Request) -> bool:
+        try:
+            self._read(request)
+        except RefusedError as error:
+            return isinstance(error, ForbiddenHostError)
+        return False
 
     def _predict(self, call: Call) -> Answer:
         try:
             result = self._methods.predict(call, call.data)
+        except RefusedError as error:
+            return error.answer
         except (Exception, SystemExit) as error:
-            if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE" or "enforce schema" in str(error):
+            if "enforce schema" in str(error):
+                # MLflow begins with the whole input.
+                cause = str(error).rpartition("'. Error: ")[2]
+                return Answer.error(400, f"The input does not fit the model's signature. {cause}")
+            if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE":
                 return Answer.error(400, f"{type(error).__name__}: {error}")
-            return _failure(call, error)
+            return Answer.error(500, _failure(call, error))
         return _encoded(call, result)
 
 
@@ -164,17 +185,18 @@ def _encoded(call: Call, result: Any) -> Answer:
     except RefusedError as error:
         return error.answer
     except Exception as error:
-        return _failure(call, error)
+        return Answer.error(500, _failure(call, error))
 
 
-def _failure(call: Call, error: BaseException) -> Answer:
+def _failure(call: Call, error: BaseException) -> str:
+    """Logs it, and returns the text for the caller."""
     if call.is_replay:
         # The exception's text may quote a caller's request.
         place = "".join(traceback.format_tb(error.__traceback__))
         _LOG.error("the model has failed on a replayed request\n%s%s", place, type(error).__name__)
     else:
         _LOG.error("the model has failed", exc_info=error)
-    return Answer.error(500, f"The model has failed: {type(error).__name__}: {error}")
+    return f"The model has failed: {type(error).__name__}: {error}"
 
 
 def _are_close(first: Any, second: Any) -> bool:
@@ -211,7 +233,11 @@ def load(served: ServedModel) -> Loaded:
     if _EXAMPLE.exists():
         (answer,), seconds = timed(predictor, [_example_for(predictor)])
         if answer.status != 200:
-            raise StartError(f"the model fails on its input example: {json.loads(answer.body)['error']}")
+            cause = json.loads(answer.body)["error"]
+            if not predictor.names_forbidden_host(_example_for(predictor)):
+                raise StartError(f"the model fails on its input example: {cause}")
+            # Its callers may send only base64, so a renewed version has to start.
+            _LOG.warning("the model's input example is not tried: %s", cause)
     if served.gpus:
         _check_gpu()
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
@@ -249,7 +275,8 @@ def batch_hint() -> str:
     if not _EXAMPLE.exists():
         return ""
     example = _example_for(_loaded[0])
-    if timed(_loaded[0], [example])[1] > _SLOWEST_TRIAL or (gain := _loaded[0].batch_gain(example)) < _WORTH_A_HINT:
+    (answer,), seconds = timed(_loaded[0], [example])
+    if answer.status != 200 or seconds > _SLOWEST_TRIAL or (gain := _loaded[0].batch_gain(example)) < _WORTH_A_HINT:
         return ""
     return (
         f"{BATCH_HINT} {_TRIAL_BATCH} this model would answer about {gain:.0f} times as many requests under load. "

@@ -16,7 +16,7 @@ from mlops_infra.common.json_types import Json
 from mlops_infra.pod.contract.order import ServedModel
 from mlops_infra.pod.inference.model_calls import Call, RefusedError, Request
 from mlops_infra.pod.inference.model_methods import LABELS, PROBABILITIES, Methods, listed
-from mlops_infra.pod.inference.model_values import InputTypes
+from mlops_infra.pod.inference.model_values import InputTypes, bytes_of
 
 _TYPES = {"BOOL": "bool", "BYTES": "object", **{f"FP{bits}": f"float{bits}" for bits in (16, 32, 64)}}
 _TYPES |= {f"{kind.upper()}{bits}": f"{kind}{bits}" for kind in ("int", "uint") for bits in (8, 16, 32, 64)}
@@ -29,13 +29,16 @@ _CLASSES = "classes"
 
 class OpenInference:
     def __init__(self, served: ServedModel, metadata: Any, methods: Methods, *, is_strict: bool) -> None:
-        self._served, self._metadata, self._schema = served, metadata, metadata.get_input_schema()
+        self._served = served
+        self._metadata = metadata
+        self._schema = methods.metadata.get_input_schema()
         self._methods = methods
         self._is_strict = is_strict
         self._types = InputTypes(self._schema if is_strict else None)
 
     def description(self) -> Json:
-        inputs, outputs = _described(self._schema, "input"), _described(self._metadata.get_output_schema(), "output")
+        inputs = _described(self._metadata.get_input_schema(), "input")
+        outputs = _described(self._metadata.get_output_schema(), "output")
         if classes := self._methods.classes:
             outputs.append({"name": PROBABILITIES, "datatype": "FP64", "shape": [-1, len(classes)]})
             outputs.append({"name": _CLASSES, "datatype": _tensor("", classes)["datatype"], "shape": [len(classes)]})
@@ -44,7 +47,13 @@ class OpenInference:
 
     def read(self, request: Request) -> Call:
         """Raises RefusedError, ValueError, or another error of numpy or pandas, for a wrong request."""
-        asked = json.loads(request.body)
+        try:
+            asked = json.loads(request.body)
+        except ValueError:
+            # Clients of this protocol send JSON under any content type.
+            if request.content_type.lower().startswith("application/json"):
+                raise
+            raise RefusedError(415, "The body is not JSON. Send application/json, with files in base64.") from None
         try:
             arrays = {tensor["name"]: _array(tensor) for tensor in asked["inputs"]}
         except (KeyError, TypeError):
@@ -98,7 +107,8 @@ class OpenInference:
     def _input(self, arrays: dict[str, Any]) -> Any:
         schema, (first, *others) = self._schema, arrays.values()
         if schema is None:
-            if not others:
+            is_column = self._methods.kind.reads_own_input and first.dtype == object and first.ndim == 1
+            if not others and not is_column:
                 return first
             are_columns = all(array.shape == (len(first),) for array in arrays.values())
             return pd.DataFrame(arrays) if are_columns else arrays
@@ -119,7 +129,7 @@ class OpenInference:
         if self._is_strict:
             # InputTypes reads the times.
             kinds = {name: kind for name, kind in kinds.items() if kind != "datetime"}
-        return pd.DataFrame({name: _column(array, kinds.get(name, "")) for name, array in arrays.items()})
+        return pd.DataFrame({name: _column(name, array, kinds.get(name, "")) for name, array in arrays.items()})
 
 
 def _names_of_outputs(asked: Json) -> list[str]:
@@ -152,14 +162,14 @@ def _kind_of(column: Any) -> str:
     return str(getattr(column.type, "name", "nested"))
 
 
-def _column(array: Any, kind: str) -> Any:
+def _column(name: str, array: Any, kind: str) -> Any:
     if kind == "nested":
         return [_nested(value) for value in array.tolist()]
     values = array.reshape(len(array))
     if kind == "datetime":
         return pd.to_datetime(values).astype("datetime64[ns]")
     if kind == "binary":
-        return [value if value is None else base64.b64decode(value) for value in values]
+        return bytes_of(values, name).tolist()
     return values
 
 
@@ -178,6 +188,8 @@ def _outputs(result: Any) -> list[Json]:
 def _tensor(name: str, values: Any) -> Json:
     if isinstance(values, list) and any(isinstance(value, str | bytes | dict) for value in values):
         values = pd.Series(values, dtype=object)
+    elif isinstance(values, list) and len({value.shape for value in values if isinstance(value, np.ndarray)}) > 1:
+        values = pd.Series([value.tolist() for value in values], dtype=object)
     array = np.asarray(values)
     datatype = _DATATYPES.get(array.dtype.name, "BYTES")
     if array.dtype.kind == "M":

@@ -6,6 +6,7 @@ because a release prints it for the requests of other people.
 
 from __future__ import annotations
 
+import base64
 import re
 from collections.abc import Callable
 from contextlib import suppress
@@ -106,6 +107,19 @@ def converter_for(kind: Any, label: str, *, allows_gaps: bool = True) -> Convert
     if isinstance(kind, np.dtype) and kind.kind in "biuM":
         return _Plain(kind, label, allows_gaps=allows_gaps)
     return None
+
+
+def bytes_of(value: Any, column: Any) -> Any:
+    """Decodes the base64 in a value of a binary column, or in a list of them. Raises RefusedError."""
+    if isinstance(value, np.ndarray | list):
+        # An array of numpy's own type for bytes would drop the zeros at their end.
+        return np.frompyfunc(partial(bytes_of, column=column), 1, 1)(np.asarray(value))
+    if not isinstance(value, str | bytes):
+        return value
+    try:
+        return base64.b64decode(value)
+    except ValueError:
+        raise RefusedError(400, f"The column {column!r} has a value that is not base64. Send base64.") from None
 
 
 # The next three pass a gap on, and a value of another form, which MLflow refuses.
