@@ -170,9 +170,9 @@ class Predictor:
             return error.answer
         except (Exception, SystemExit) as error:
             if "enforce schema" in str(error):
-                # MLflow begins with the whole input.
+                # MLflow begins with the whole input. The replay finds the cause after "Error:".
                 cause = str(error).rpartition("'. Error: ")[2]
-                return Answer.error(400, f"The input does not fit the model's signature. {cause}")
+                return Answer.error(400, f"The input does not fit the model's signature. Error: {cause}")
             if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE":
                 return Answer.error(400, f"{type(error).__name__}: {error}")
             return Answer.error(500, _failure(call, error))
