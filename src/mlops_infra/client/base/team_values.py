@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from mlops_infra.client.base.session import ExistsError, Session
 from mlops_infra.common.sizes import size_text
-from mlops_infra.errors import UsageError
+from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.team_values import StoredValue, values_in
 from mlops_infra.pod.jobs.objects import manifest
 
@@ -30,7 +30,18 @@ def store_value(session: Session, secret: str, name: str, value: str) -> None:
     stored = StoredValue(value, session.login.person, f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}")
     with suppress(ExistsError):
         session.api("POST", "secrets", manifest("Secret", secret))
-    session.api("PATCH", f"secrets/{secret}", {"stringData": {name: stored.to_json()}})
+    try:
+        session.api("PATCH", f"secrets/{secret}", {"stringData": {name: stored.to_json()}})
+    except InfraError as error:
+        if "data: Too long" not in error.details:
+            raise
+        sizes = {key: len(one.to_json()) for key, one in read_values(session, secret).items()}
+        largest = sorted(sizes, key=sizes.__getitem__, reverse=True)[:3]
+        raise UsageError(
+            f"{name} is not stored, because a team's values can have at most 1 MiB together",
+            details="The largest are " + ", ".join(f"{key} ({size_text(sizes[key])})" for key in largest),
+            remedy="Remove one with `mlops secret remove NAME`, and put large files into S3.",
+        ) from None
 
 
 def remove_value(session: Session, secret: str, name: str) -> None:
