@@ -12,7 +12,6 @@ from test_launching import NIGHTLY, PLAIN, end_runs_one_by_one, next_starter, ru
 
 from mlops_infra.client import main
 from mlops_infra.client.api import EndpointOptions, Options
-from mlops_infra.client.base.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.contract.endpoints import ENDPOINT
@@ -118,15 +117,15 @@ def test_a_large_secret_is_refused_for_its_size(client, monkeypatch, capsys):
 def test_secrets_that_are_too_large_together_name_the_largest(client, monkeypatch):
     client.set_secret("SMALL", "x")
     client.set_secret("LARGE", "x" * 2**16)
-    send = Session.api
+    send = client.session.api
 
-    def refuse_changes(session, method, *more):
+    def refuse_changes(method, *more):
         if method == "PATCH":
             refusal = 'Secret "mlops-stored-secrets" is invalid: data: Too long: may not be more than 1048576 bytes'
             raise InfraError("The platform rejected the request", details=refusal)
-        return send(session, method, *more)
+        return send(method, *more)
 
-    monkeypatch.setattr(Session, "api", refuse_changes)
+    monkeypatch.setattr(client.session, "api", refuse_changes)
     with pytest.raises(UsageError, match="at most 1 MiB together") as raised:
         client.set_secret("THIRD", "x")
     assert raised.value.details.startswith("The largest are LARGE (64")
