@@ -42,6 +42,7 @@ nav:
           - reference/endpoints.md
           - reference/disruptions.md
           - reference/python-client.md
+          - reference/glossary.md
   - For administrators:
       - Set up:
           - tutorials/one-gpu-server.md

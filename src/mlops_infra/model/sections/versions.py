@@ -61,7 +61,8 @@ class Versions(Section):
     nvidia_toolkit: Version = _DEFAULT["nvidia_toolkit"]
     """The version of nvidia-container-toolkit-base, on hosts with `gpu`."""
     mlflow: Version = _DEFAULT["mlflow"]
-    """Used with `ml.tracking`. A new version migrates the database, which cannot be undone."""
+    """Used with `ml.tracking`. A new version migrates the database. The only way back is the dump that `up` makes
+    first, with `ml restore --database`."""
     cloudnative_pg: Version = _DEFAULT["cloudnative_pg"]
     """The version of the operator that runs PostgreSQL for the ML services. Before Kubernetes 1.33: 1.30.2."""
     postgresql: Annotated[str, matches(r"17\.[0-9]+", "a release of PostgreSQL 17"), example("17.12")] = _DEFAULT[
