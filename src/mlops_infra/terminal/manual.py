@@ -7,7 +7,7 @@ import shutil
 import sys
 
 from mlops_infra.terminal.console import columns, is_terminal, printable, write, write_json
-from mlops_infra.terminal.manual_pages import find_page, list_pages
+from mlops_infra.terminal.manual_pages import find_page, list_pages_in_reading_order
 
 __all__ = ["show_manual"]
 
@@ -20,8 +20,8 @@ def show_manual(name: str, *, as_json: bool) -> None:
         answer: object = {"page": page.name, "title": page.title, "file": str(page.file), "text": text}
     else:
         # `explain` lists the checks, and decisions/README the decisions. Here they would bury the guides.
-        pages = [page for page in list_pages() if not page.name.startswith(("reference/checks/", "decisions/0"))]
-        rows = [(page.name, page.title) for page in pages]
+        hidden = ("reference/checks/", "decisions/0")
+        rows = [(page.name, page.title) for page in list_pages_in_reading_order() if not page.name.startswith(hidden)]
         text = "\n".join(columns([("PAGE", "TITLE"), *rows])) + "\n"
         answer = {"pages": [{"page": page, "title": title} for page, title in rows]}
     # The manual has no secrets, and masking what looks like one would break its examples.

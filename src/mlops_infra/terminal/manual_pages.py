@@ -69,6 +69,14 @@ def list_pages() -> list[Page]:
     return [Page(file.relative_to(folder).with_suffix("").as_posix(), file) for file in sorted(folder.rglob("*.md"))]
 
 
+def list_pages_in_reading_order() -> list[Page]:
+    """Returns all pages in the order of the index's links, which begins with those for users. The others follow."""
+    linked = re.findall(r"\]\(([\w/-]+)\.md", find_page("index").text)
+    unlisted = {page.name: page for page in list_pages()}
+    listed = [unlisted.pop(name) for name in linked if name in unlisted]
+    return [*listed, *unlisted.values()]
+
+
 def find_page(wanted: str) -> Page:
     """Returns the page with this name or path, or with this end of one. Raises UsageError unless there is just one."""
     name = wanted.partition("#")[0].lower().lstrip("./").removeprefix("docs/").removesuffix(".md")

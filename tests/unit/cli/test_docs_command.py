@@ -38,6 +38,15 @@ def test_the_name_of_a_check_leads_to_the_page_of_its_area(name):
     assert find_page(name).name == "reference/checks/etcd-checks"
 
 
+def test_the_list_begins_with_the_pages_for_users(capsys):
+    assert run(["docs", "--json"]) == 0
+    listed = [entry["page"] for entry in json.loads(capsys.readouterr().out)["pages"]]
+    assert {"how-to/run", "reference/glossary"} <= set(listed[:3])
+    later = [listed.index(page) for page in ("reference/results", "how-to/backup", "explanation/architecture", "index")]
+    assert later == sorted(later)
+    assert len(listed) == len(set(listed))
+
+
 def test_every_listed_page_opens(capsys):
     assert run(["docs", "--json"]) == 0
     listed = json.loads(capsys.readouterr().out)["pages"]
