@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future, TimeoutError  # Python 3.10 has one of its own.
 from contextlib import suppress
 from functools import partial
+from statistics import median_high
 
 from mlops_infra.pod.inference.model_calls import Answer, Request
 
@@ -16,6 +18,10 @@ _LONGEST_WAIT = 10
 """The seconds of work in the queue from which a request is refused."""
 _ALWAYS_WAITING, _MOST_WAITING = 4, 1000
 """The requests that may wait for each worker however slow the model is, and those in all however fast it is."""
+_RECENT_PREDICTIONS = 9
+"""Their median estimates the work in the queue, so that one pause of a busy node refuses nobody."""
+_LONGEST_PAUSE = 2
+"""The seconds from which a prediction under way counts as slow, and not as paused."""
 _LARGEST_BATCH = 8 * 2**20
 """The bytes of requests from which no further one is joined."""
 _TURNS_TO_READ = 4
@@ -48,6 +54,7 @@ class Queue:
         self._waiting: dict[_Waiter, Request] = {}
         self._seconds = seconds / batch
         """The recent time of a worker for one request."""
+        self._recent = deque[float](maxlen=_RECENT_PREDICTIONS)
         self._finished = 0
 
     @property
@@ -62,8 +69,11 @@ class Queue:
             return False
         # The predictions under way may take far longer than the earlier ones.
         now = time.monotonic()
-        so_far = min(((now - began) / self._batch for began, _ in self._busy.values()), default=0)
-        return waiting >= _MOST_WAITING or waiting * max(self._seconds, so_far) > _LONGEST_WAIT * self._size
+        so_far = min((now - began for began, _ in self._busy.values()), default=0)
+        seconds = self._seconds
+        if so_far > _LONGEST_PAUSE:
+            seconds = max(seconds, so_far / self._batch)
+        return waiting >= _MOST_WAITING or waiting * seconds > _LONGEST_WAIT * self._size
 
     def add(self, request: Request) -> _Waiter:
         waiter: _Waiter = asyncio.get_running_loop().create_future()
@@ -125,7 +135,8 @@ class Queue:
             self._give_up(error)
             return
         began, count = self._busy.pop(worker)
-        self._seconds += ((time.monotonic() - began) / count - self._seconds) / 4
+        self._recent.append((time.monotonic() - began) / count)
+        self._seconds = median_high(self._recent)
         for waiter, answer in zip(waiters, work.result(), strict=True):
             if not waiter.done():
                 waiter.set_result(answer)
