@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import platform
 import re
+import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -48,6 +49,10 @@ class Additions:
     say: Say
     as_of: str = ""
 
+    @property
+    def _micromamba(self) -> conda.Micromamba:
+        return conda.Micromamba(self.layout.products.root / "micromamba")
+
     def add_packages(self, packages: Sequence[str]) -> None:
         """Adds packages as `--with` names them. Raises MirrorError."""
         day = day_of(self.as_of, None)
@@ -81,9 +86,13 @@ class Additions:
                 self._name_missing_image(plan.python)
                 self._add_for_image(self._wheels(plan.python, plan.needs.as_of), plan.needs, code)
                 return
-            for number, locked in enumerate(self._add_conda(plan.needs)):
-                # pip's packages depend on those that conda has installed.
-                local = conda.Micromamba(Path(work, ".micromamba"), self.layout.conda.as_uri())
+            locks = self._add_conda(plan.needs)
+            # pip's packages depend on those that conda has installed.
+            local = conda.Micromamba(Path(work, ".micromamba"), self.layout.conda.as_uri())
+            local.folder.mkdir()
+            # It could not download itself from a folder.
+            shutil.copy(self._micromamba.program(), local.folder)
+            for number, locked in enumerate(locks):
                 local.install(locked, installed := Path(work, f".conda-{number}"), "--no-pyc")
                 wheels = self._wheels(conda.python_of(locked), plan.needs.as_of)
                 self._add_resolved(replace(wheels, interpreter=f"{installed}/bin/python"), plan.needs, code, installed)
@@ -97,11 +106,10 @@ class Additions:
             if is_same or platform.system() != "Linux" or not (error.is_of_build or "ABI tag" in error.said):
                 raise
             self.say.note(f"a package needs Python {wheels.python} to be resolved, which is fetched from conda-forge")
-            micromamba = conda.Micromamba(self.layout.products.root / "micromamba")
             only_python = Needs(conda=[f"python={wheels.python}"], channels=["conda-forge"])
-            locked = conda.lock_of(micromamba.resolve(only_python, "", self.say.note), PUBLIC)
+            locked = conda.lock_of(self._micromamba.resolve(only_python, "", self.say.note), PUBLIC)
             prefix = code.with_name(".python")
-            micromamba.install(locked, prefix, "--no-pyc")
+            self._micromamba.install(locked, prefix, "--no-pyc")
             self._add_resolved(replace(wheels, interpreter=f"{prefix}/bin/python"), needs, code, None)
 
     def _wheels(self, python: str, as_of: str = "") -> Wheels:
@@ -117,10 +125,10 @@ class Additions:
         """Returns the lock for GPUs if it is wanted, and that for CPUs if there is another."""
         if (platform.system(), platform.machine()) != ("Linux", "x86_64"):
             raise MirrorError("conda's packages can be added only on Linux on x86_64", remedy="use such a machine")
-        micromamba, locks = conda.Micromamba(self.layout.products.root / "micromamba"), list[str]()
+        locks = list[str]()
         for cuda in (USUAL_CUDA, "") if self.cuda else ("",):
             try:
-                packages = micromamba.resolve(needs, cuda, self.say.note)
+                packages = self._micromamba.resolve(needs, cuda, self.say.note)
             except RunError as error:
                 if "__cuda" not in error.problem:
                     raise

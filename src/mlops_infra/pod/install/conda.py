@@ -106,7 +106,7 @@ class Micromamba:
         return ["--override-channels", f"--channel-alias={self.address}", *named, "--repodata-ttl=0"]
 
     def _run(self, *words: str, **variables: str) -> Json:
-        command = [str(self._program()), *words, "--yes", "--json", "--no-rc", f"--root-prefix={self.folder}/root"]
+        command = [str(self.program()), *words, "--yes", "--json", "--no-rc", f"--root-prefix={self.folder}/root"]
         if trusted := os.environ.get("SSL_CERT_FILE"):
             command.append(f"--ssl-verify={trusted}")
         # It keeps a list of environments and its locks in HOME.
@@ -130,7 +130,8 @@ class Micromamba:
             remedy = "Correct the names and versions. If they are right, ask whether the platform's mirror has them."
         raise RunError(f"conda's packages cannot be installed.\n{said}", remedy)
 
-    def _program(self) -> Path:
+    def program(self) -> Path:
+        """Returns the path of micromamba itself, which is downloaded at its first use."""
         program = self.folder / "micromamba"
         if program.exists():
             return program
