@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 from stand_in_store import ARTIFACTS, contents, keep
 
-from mlops_infra.client.api import Options
+from mlops_infra.client.api import EndpointOptions, Options
 from mlops_infra.client.project.env_files import EnvFiles
 from mlops_infra.pod.contract.recipe import Recipe
 from mlops_infra.pod.node_cache.leftover_pruning import free_room
@@ -125,3 +125,13 @@ def test_a_resumed_program_is_told_of_the_file_and_reads_no_mask(platform, clien
     platform.run_pod(second)
     log = platform.agent.log.tail.decode()
     assert "as the project has them: outputs/config\n" in log and "\na\n" in log and "\nconfig\n" not in log
+
+
+def test_a_release_does_not_serve_the_projects_file_in_the_place_of_a_withheld_one(platform, client, write):
+    write({"model.json": "untrained"})
+    script = 'echo "trained with $HF_TOKEN" >model.json; touch outputs/a'
+    training = client.run(["sh", "-c", script], Options(image="debian", env={"HF_TOKEN": TOKEN}))
+    assert platform.run_pod(training) == 0
+    endpoint = EndpointOptions(name="shop", port=8000)
+    assert platform.run_pod(client.serve(["server"], endpoint, Options(image="debian"), resume=training.id))
+    assert "the project's would be served: model.json" in platform.agent.log.tail.decode()

@@ -42,6 +42,7 @@ from mlops_infra.pod.saving.resume import (
     code_after,
     keep_untaken,
     proposal,
+    refuse_older_files,
     restore_run,
     take_over,
     tell_about,
@@ -128,6 +129,8 @@ class Keeping:
             raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
         if earlier and not (self._restored.source.saved or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
+        if earlier and origin.kind == "release":
+            refuse_older_files(self._restored, earlier, self._code)
         tell_about(self._restored, earlier, self._code, origin.node, lambda text: self._log.say(with_tilde(text)))
         for root, place in ((HOME, "home folder"), (TMP, "folder /tmp")):
             if origin.kind == "release" and any(root in copy.snapshot.entries for copy in self._restored.source.saved):

@@ -181,6 +181,19 @@ def begin_saving(saver: Saver, restored: Restored, *, needs_first: bool) -> None
     write_project(results)
 
 
+def refuse_older_files(restored: Restored, earlier: Earlier, code: Collection[str]) -> None:
+    """Keeps a release from serving a file of the project in the place of the run's own, which was not saved."""
+    unsaved = set[str]()
+    for copy in restored.source.saved:
+        for paths in copy.snapshot.leftovers.values():
+            unsaved.update(copy.snapshot.left_out.keys() & paths)
+    if older := sorted(unsaved.intersection(code).difference(earlier.overwritten)):
+        raise RunError(
+            f"{earlier.id} has changed files that were not saved, so the project's would be served: {some_of(older)}.",
+            f"Fetch them with `mlops pull {earlier.id} --unsaved`, and serve all of its files without --resume.",
+        )
+
+
 def tell_about(
     restored: Restored, earlier: Earlier | None, code: Collection[str], node: str, say: Callable[[str], None]
 ) -> None:
