@@ -39,6 +39,7 @@ SECRET_FILES = {
 }
 ORDINARY_FILES = {
     "secrets.example.toml": 'password = "hunter2"\n',
+    "tests/test_credentials.py": 'password = "hunter2"\n',
     "secrets.toml.sample": 'password = "hunter2"\n',
     ".streamlit/secrets.toml": 'password = ""\napi_key = "your-key"\ntoken = "<TOKEN>"\n# secret = "hunter2"\n',
     "chart/secrets.yaml": "kind: Secret\ndata:\n  password: {{ .Values.password | b64enc }}\n  token: ${TOKEN}\n",

@@ -38,6 +38,8 @@ NAME_HINTS = re.compile(
 _TEMPLATE = re.compile(
     r"(?i)(^|[._-])(example|sample|template|tmpl|tpl|dist|schema|enc|encrypted|sealed|md|rst)([._-]|$)"
 )
+_TEST = re.compile(r"test_.*\.py|.*_test\.py")
+"""The tests of code that handles secrets have made-up ones."""
 _SOURCE_CODE = re.compile(r"(?i)\.(py|r|go|js|ts|java|rs|tf)$")
 _ONE_VALUE = re.compile(r"(?a)[^\s:=\"]{6,}=*|\d+:[\w-]{30,}")
 _ASSIGNMENT = re.compile(
@@ -78,7 +80,7 @@ def is_public_key(value: str) -> bool:
 def holds_secrets(path: str, content: bytes) -> bool:
     """Whether a file with a USUAL_NAME has real values."""
     name = path.rpartition("/")[2]
-    if _TEMPLATE.search(name):
+    if _TEMPLATE.search(name) or _TEST.fullmatch(name):
         return False
     if _has_name(path, _KEY_STORES):
         return bool(content)
