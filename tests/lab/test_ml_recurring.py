@@ -18,6 +18,7 @@ pytestmark = [
         "addons/workbench/alerts",
         "client/own_wheel.py",
         "client/runs/inside.py",
+        "client/runs/new_schedule.py",
         "client/runs/schedules.py",
         "client/runs/sweeps.py",
         "client/runs/timetable.py",

@@ -22,6 +22,7 @@ from mlops_infra.client.runs import runs, schedules
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.inputs import refuse_inputs_of_runs, refuse_moving_inputs
 from mlops_infra.client.runs.inside import next_child_id
+from mlops_infra.client.runs.new_schedule import make_schedule
 from mlops_infra.client.runs.prepare import check_request, submission_of_run, submission_of_tree
 from mlops_infra.client.runs.pull import Pulled, pull
 from mlops_infra.client.runs.remove import Removal, Removed, UnsavedFiles, check_not_removed
@@ -45,7 +46,6 @@ from mlops_infra.client.team.secrets import Secret
 from mlops_infra.client.team.webhooks import Webhook
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.contract.keys import DEFAULT_CALLER
-from mlops_infra.pod.contract.team_values import OF_TEAM_TAG
 from mlops_infra.pod.jobs.trials import Trial
 
 if TYPE_CHECKING:
@@ -542,22 +542,7 @@ class Client:
         if options.name in (endpoint.name for endpoint in endpoints.list_endpoints(self.session)):
             raise UsageError(f"An endpoint has the name {options.name}", remedy="Choose another --name.")
         submission = self._of_project(command, options, env_files)
-        if not options.with_mlops and submission.calls_mlops:
-            try:
-                submission.add_client()
-                self._say("its scripts name `mlops`, which will work inside it (--with-mlops)")
-            except UsageError as error:
-                # Its scripts may only mention it.
-                self._say(f"warning: its scripts name `mlops`, but {error.brief}. {error.remedy}")
-        submission.recipe = replace(submission.recipe, kind="schedule", timetable=timetable)
-        submission.check_timetable()
-        if earlier := schedules.find_schedule(self.session, options.name):
-            if earlier.person != self.session.login.person:
-                remedy = f"Choose another --name, or remove that one first: mlops stop {earlier.name}"
-                raise InfraError(f"{earlier.person} has a schedule {earlier.name}", remedy=remedy)
-            self._say(f"this replaces your schedule {earlier.name}: {earlier.command} at {earlier.every}")
-        if names := submission.follow_team_secrets():
-            submission.recipe = replace(submission.recipe, tags=submission.recipe.tags | {OF_TEAM_TAG: " ".join(names)})
+        make_schedule(submission, timetable, options, self._say)
         if all(webhook.problem for webhook in self.webhooks()):
             self._say("the team has no working webhook, so no member is notified if it fails: mlops webhook set NAME")
         return _below_outer_run(submission, list(command), options, timetable)
