@@ -10,7 +10,7 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(1200),
-    pytest.mark.covers("client/serving/checks.py", "client/serving/gateway.py", "pod/gateway_helper.py", "pod/serving"),
+    pytest.mark.covers("client/serving/check*.py", "client/serving/gateway.py", "pod/gateway_helper.py", "pod/serving"),
 ]
 
 TRAIN = """

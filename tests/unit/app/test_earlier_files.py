@@ -6,7 +6,6 @@ from world import CONFIG, World
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.running import as_running
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.record import _CONFIG
 from mlops_infra.app.up import Converge
 from mlops_infra.app.user_files.before_apply import refused_file_findings, without_broken_addons
 from mlops_infra.core import ApiObject, Facts, Phase, Step
@@ -14,6 +13,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.probes import NODES
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT
+from mlops_infra.phases import record_probes
 from mlops_infra.phases.host.kubelet_flags import FLAGS_FILE
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
 from mlops_infra.phases.record import CONFIG_COPY
@@ -101,4 +101,7 @@ def test_containerd_1_stays_on_a_platform_that_has_it_with_kubernetes_1_36(tmp_p
 @pytest.mark.parametrize(("workers", "runs_pods"), [("", False), ("  workers: [{name: w, address: 10.0.0.3}]\n", True)])
 def test_a_single_master_keeps_its_taint_unless_its_last_worker_was_just_removed(tmp_path, workers, runs_pods):
     node = {"metadata": {"name": "m"}, "spec": {"taints": [CONTROL_PLANE_TAINT.as_object()]}}
-    assert bool(running(context_of(tmp_path, SINGLE), node, {_CONFIG: SINGLE + workers}).pod_nodes) == runs_pods
+    assert (
+        bool(running(context_of(tmp_path, SINGLE), node, {record_probes.CONFIG: SINGLE + workers}).pod_nodes)
+        == runs_pods
+    )

@@ -208,7 +208,7 @@ def test_error_804_is_explained_for_a_run_and_for_an_engine_that_was_rejected(tm
 
 def test_a_run_with_a_gpu_is_not_told_to_ask_for_one():
     said = explain_failure("AssertionError: Torch not compiled with CUDA enabled", 1, replace(RECIPE, gpus=1), "")
-    assert "for CUDA" in said.remedy and "--gpus" not in said.remedy
+    assert "for a CUDA" in said.remedy and "--gpus" not in said.remedy
 
 
 def test_restored_checkpoints_of_a_trainer_are_unused_until_the_code_resumes(write):

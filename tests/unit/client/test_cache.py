@@ -258,8 +258,9 @@ def test_unreadable_and_read_only_folders_are_measured_and_deleted(tmp_path):
         os.chown(path, user, -1)
     for name, mode in modes.items():
         (tmp_path / name).chmod(mode)
+    # contextlib imports inspect at its first use, when that user may no longer read root's Python.
     program = (
-        "import os, pathlib; from mlops_infra.pod.node_cache.pruning import Contents, keep_within; "
+        "import inspect, os, pathlib; from mlops_infra.pod.node_cache.pruning import Contents, keep_within; "
         f"os.chdir({str(tmp_path)!r}); os.setuid({user}); contents = Contents.measured(pathlib.Path()); "
         f"print(contents.size // {SIZE}); keep_within(0, contents); print(contents.spared)"
     )

@@ -25,6 +25,12 @@ SHIPPED = sorted([*POD.rglob("*.py"), *POD.with_name("common").glob("*.py")])
 def test_it_needs_only_python_3_10(file):
     allowed = sys.stdlib_module_names - {"tomllib", "annotationlib", "compression"} | set(LIBRARIES)
     allowed |= {"dateutil", "mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
+    if file.parent.name == "kinds":
+        # A model of each kind brings its own library.
+        allowed |= {"mlflow", "numpy", "pandas", "PIL", "sklearn", "xgboost"}
+        allowed |= {"sentence_transformers", "torch", "transformers"}
+    if file.stem == "model_media":
+        allowed |= {"PIL", "soundfile", "soxr"}  # only for models that take pictures or sound
     if file.stem == "model_memory":
         allowed |= {"pyarrow"}  # only for Parquet, which MLflow reads with it
     if file.stem == "tls":
