@@ -100,7 +100,8 @@ def test_no_client_chooses_its_address(lab):
     from_pod = in_pod(lab, FORGE, BRIDGE, f"office.{DOMAIN}")
     for said in (from_lan, from_pod):
         assert " 200 " not in said
-        assert " 403 " in said, "the plain node port answers"
+        # Traefik ignores the claim at the plain node port, and ingress-nginx cannot parse it.
+        assert " 403 " in said or " 400 " in said
 
 
 def test_a_pod_from_kubectl_has_no_raw_sockets_but_can_ping(lab):
