@@ -5,6 +5,7 @@ import csv
 import io
 import json
 import os
+import re
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
@@ -54,7 +55,9 @@ class Models:
 
             until(lambda: is_open(served.port) or has_failed(), 300)
             if not is_open(served.port):
-                until(lambda: "mlops: the " in log.read_text() or "Error" in log.read_text())
+                # The traceback of a failed example comes before the server's own last line.
+                last_words = "mlops: the " if "the model has failed" in log.read_text() else "mlops: the |Error"
+                until(lambda: re.search(last_words, log.read_text()))
                 raise NotStartedError(log.read_text())
             self._endpoints[key] = Endpoint(self, served.port, log)
         return self._endpoints[key]
