@@ -20,7 +20,6 @@ class Kind:
     through `predict`. Both steps raise RefusedError for a caller's mistake. Any other error is the model's failure.
     """
 
-    name = "python"
     answers_each_row = False
     """Whether a result with another number of rows than its input is a failure. If not, the model may aggregate."""
     reads_own_input = False

@@ -70,7 +70,6 @@ def _answers_each(estimator: Any, data: Any) -> bool:
 class TextEstimator(Kind):
     """A model of scikit-learn that takes a list of texts."""
 
-    name = "sklearn"
     answers_each_row = True
     reads_own_input = True
     takes_only_texts = True
@@ -92,7 +91,7 @@ class TableEstimator(Kind):
 
     def __init__(self, flavor: str, estimator: Any, *, has_signature: bool) -> None:
         super().__init__(estimator)
-        self.name = flavor
+        self._flavor = flavor
         self.answers_each_row = _predicts_rows(estimator)
         self._names = _feature_names(estimator)
         self._width = len(self._names) or _number_of_features(estimator)
@@ -190,7 +189,7 @@ class TableEstimator(Kind):
         if has_some and self._chooses_columns:
             return table.copy()  # It may use none of the missing ones.
         has_names = any(isinstance(name, str) for name in table.columns)
-        if has_some or (missing and has_names and self.name != "lightgbm"):
+        if has_some or (missing and has_names and self._flavor != "lightgbm"):
             raise _missing_column(missing[0])
         if table.shape[1] != self._width:
             raise RefusedError(400, f"The model takes rows of {self._width} values, but these have {table.shape[1]}.")
@@ -218,7 +217,7 @@ class TableEstimator(Kind):
 
     def _is_one_row(self, data: Any) -> bool:
         """CatBoost takes a flat list for one row, and answers it with a single value."""
-        return self.name == "catboost" and np.shape(data) == (self._width,)
+        return self._flavor == "catboost" and np.shape(data) == (self._width,)
 
     def _refuse_mistake(self, error: str, data: Any) -> None:
         """Raises RefusedError if the input has what the library complains of. Only a failure shows what it accepts."""

@@ -33,8 +33,6 @@ class _Module(Kind):
 class PickledModule(_Module):
     """A module of PyTorch with its own code, which may aggregate its rows."""
 
-    name = "pytorch"
-
     def __init__(self, module: Any, *, has_signature: bool) -> None:
         import torch
 
@@ -52,8 +50,6 @@ class PickledModule(_Module):
 
 class ExportedModule(_Module):
     """A module of PyTorch in the format pt2. An example of one row fixes its graph at one row."""
-
-    name = "pt2"
 
     def __init__(self, module: Any) -> None:
         super().__init__(module)
@@ -86,8 +82,6 @@ def _shape_of(node: Any) -> tuple[int | str, ...]:
 
 
 class OnnxSession(Kind):
-    name = "onnx"
-
     def __init__(self, session: Any) -> None:
         super().__init__(session)
         firsts = {next(iter(tensor.shape), None) for tensor in (*session.get_inputs(), *session.get_outputs())}

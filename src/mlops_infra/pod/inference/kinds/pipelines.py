@@ -42,11 +42,8 @@ def kind_of_pipeline(wrapper: Any, names: list[Any]) -> Kind:
 
 
 class _Pipeline(Kind):
-    name = "transformers"
-
     def __init__(self, wrapper: Any, names: list[Any]) -> None:
         super().__init__(wrapper.pipeline)
-        self.task: str = wrapper.pipeline.task
         self._config = dict(wrapper.model_config or {})
         self._names = names
 
@@ -279,7 +276,6 @@ _BY_CLASS: dict[str, type[_Pipeline]] = {
 class SentenceEncoder(Kind):
     """A model of sentence-transformers. It cuts long texts itself."""
 
-    name = "sentence-transformers"
     takes_only_texts = True
 
     def __init__(self, wrapper: Any, names: list[Any]) -> None:
